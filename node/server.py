@@ -436,7 +436,7 @@ class Node:
             else:
                 self.namespaces.read_file()
             self._spool.remove_leftovers()
-            found = await self.persistence.find(
+            found = await self.persistence.stored.find(
                 log_is_switched=self.settings is not None and self.settings.applied.decides("appendonly")
             )
             replica_of = None
@@ -534,7 +534,7 @@ class Node:
         """Becomes a member: starts gossip and voting, then the parts that carry out the decisions."""
         config = self.config
         self.service = service
-        stored = self.persistence.found
+        stored = self.persistence.stored.found
         if stored is not None and stored.shard_id == service.core.meta.shard_id:
             # Set this before gossip starts. Otherwise the other members would conclude that we have no data.
             service.core.update_stored((stored.epoch, stored.offset))

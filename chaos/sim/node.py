@@ -395,8 +395,8 @@ class Node:
         """
         with self.persistence.before_loading():
             self._settings.follow(self._process.topology)
-        found = await self.persistence.find(log_is_switched=self._settings.decides("appendonly"))
-        self.replication.data.begin_loading(self.persistence.found)
+        found = await self.persistence.stored.find(log_is_switched=self._settings.decides("appendonly"))
+        self.replication.data.begin_loading(self.persistence.stored.found)
         return found
 
     async def load(self, found: bool) -> None:
@@ -407,7 +407,7 @@ class Node:
         """
         self._at_once = not found
         await self.persistence.load(keep_expired=True)
-        if (stored := self.persistence.found) is not None and self.engine.keyspace.evicted:
+        if (stored := self.persistence.stored.found) is not None and self.engine.keyspace.evicted:
             self._process.cluster.terms.trimmed(stored.id, self.replication.history.id)
         self._at_once = False
         self.cluster.loaded()

@@ -163,7 +163,7 @@ class Process(Membership):
         """Starts in the same order as node/server.py."""
         try:
             found = await self.node.find()
-            stored = self.node.persistence.found
+            stored = self.node.persistence.stored.found
             if stored is not None and stored.shard_id == self.core.meta.shard_id:
                 self.core.update_stored((stored.epoch, stored.offset))
             self.core.start(self.now_ms())

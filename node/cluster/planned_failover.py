@@ -15,7 +15,7 @@ same way, and then sends the successor CLUSTER FAILOVER FORCE RELEASED.
 A slow successor is waited for, and one that has disconnected or is dead by gossip is not. Once the lease is
 released, a vote without an outcome is repeated: writes that we took meanwhile would be lost if it had won.
 
-With `quorum`, a write that has run must be committed before the lease is released, or its client gets UNKNOWN.
+With `quorum`, a write that has run must be committed before the lease is released, or it gets UNKNOWN.
 If another replica fails to confirm it, the attempt ends, and starts again once that one is out of the set.
 
 A failover waits for a long request, like every task. Another long request could then outlast its time

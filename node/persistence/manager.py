@@ -1,7 +1,6 @@
 """Coordinates persistence: loads at the start, and saves on request, by `save` rules and at shutdown.
 
-    startup    find()       locates the files and reads their replication position
-               load()       loads them while clients get LOADING; an unreadable file aborts the start
+    startup    load()       loads the files while clients get LOADING (stored_data.py)
     running    tick()       a few times a second: starts a snapshot if a `save` rule is due
     shutdown   finish()     writes a last snapshot if `save` has rules, or on SHUTDOWN SAVE
 
@@ -11,9 +10,7 @@ loads the AOF (append_log.py) at startup. If there is no AOF yet, the snapshot f
 
 from __future__ import annotations
 
-import errno
 import logging
-import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -24,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 from node import shard_state
 from node.config.config import Config
 from node.config.siblings import Siblings
-from node.engine.data.rdb import Decoder, SnapshotError
+from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
@@ -40,16 +37,15 @@ from node.persistence.linked_saves import (
     look_at_siblings,
     may_link,
 )
-from node.persistence.loading import Loader, LoadError, adopt_state, loading_file
-from node.persistence.log_loading import LogLoader
-from node.persistence.manifest import BadLogManifest, LogManifest
+from node.persistence.loading import LoadError
 from node.persistence.rules import RETRY_S, due, parse_rules
+from node.persistence.stored_data import StoredData
 from node.replication.copy_states import CopyEvent, CopyState
 from node.replication.failover_command import FOREVER_MS
 from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
-from node.snapshots.disk import NO_ROOM, Blocking, Files
+from node.snapshots.disk import Blocking, Files
 from node.snapshots.paced_snapshot import PacedSnapshot
 from node.snapshots.saving import SaveCancelled, write_snapshot
 from node.write_refusals import Reason, WriteRefusals
@@ -102,18 +98,6 @@ class _Save:
 
 
 @dataclass(slots=True)
-class _Loading:
-    """The progress of loading."""
-
-    began_s: int
-    total_bytes: int
-    loaded_bytes: int = 0
-
-    def progress(self, more_bytes: int) -> None:
-        self.loaded_bytes += more_bytes
-
-
-@dataclass(slots=True)
 class _SaveStatus:
     """Past results, for INFO."""
 
@@ -125,9 +109,6 @@ class _SaveStatus:
     saves: int = 0
     without_rules: bool = False  # there were no `save` rules when the last file was written
     failures: int = 0  # consecutive failures
-    loaded_keys: int = 0
-    loaded_expired: int = 0
-    dropped_bytes: int = 0  # the bytes of a damaged AOF that were not loaded
 
     @property
     def good(self) -> bool:
@@ -145,7 +126,7 @@ class Persistence(DataFiles):
 
     Attributes:
         log: the AOF.
-        found: the replication position of the data that `find` located; None if the files record none.
+        stored: finds and loads the files.
     """
 
     def __init__(
@@ -176,13 +157,8 @@ class Persistence(DataFiles):
         self._clock_ms = clock_ms
         self._now_s = now_s
         self._work_us = work_us
-        self._rules = parse_rules(config.text("save") if self.has_file else "")
-        self.found: StreamPosition | None = None
-        self._manifest: LogManifest | None = None  # the manifest of the AOF to load
-        self._single: Path | None = None  # or a single-file AOF from before Redis 7
+
         self._save: _Save | None = None
-        self._loading: _Loading | None = None
-        self._torn = False  # see LoadedLog
         self._ending = False
         self._refused_to_end = False
         self._save_at_end: bool | None = None  # SHUTDOWN's SAVE or NOSAVE; None: the rules decide
@@ -198,6 +174,7 @@ class Persistence(DataFiles):
         self._is_drop_in = config.flag("router-hide-cluster") and Siblings.of(config) is not None
         self._switching = False  # the AOF is being turned on or off
         self._status = _SaveStatus(int(now_s()), clock_ms(), clock_ms())
+
         self.log = AppendLog(
             engine,
             pump,
@@ -213,6 +190,20 @@ class Persistence(DataFiles):
             on_refusal=self._judge_writes,
             clock_ms=clock_ms,
         )
+        self.stored = StoredData(
+            engine,
+            replication,
+            config,
+            self.log,
+            files=files,
+            blocking=blocking,
+            pause=jobs.pause,
+            clock_ms=clock_ms,
+            now_s=now_s,
+            on_loaded=self._note_loaded,
+        )
+
+        self._rules = parse_rules(config.text("save") if self.has_file else "")
         config.on_change(
             "rdb-dialect", lambda dialect: setattr(engine.keyspace, "valkey_dialect", dialect == "valkey")
         )
@@ -226,12 +217,12 @@ class Persistence(DataFiles):
     @property
     def path(self) -> Path:
         """The snapshot file."""
-        return Path(self._config.text("dir")) / self._config.text("dbfilename")
+        return self.stored.path
 
     @property
     def has_file(self) -> bool:
         """False if `dbfilename` is empty. `path` then names the directory."""
-        return bool(self._config.text("dbfilename"))
+        return self.stored.has_file
 
     def _judge_writes(self) -> None:
         self._refusals.note(Reason.DISK, self._write_refusal)
@@ -335,10 +326,10 @@ class Persistence(DataFiles):
 
     def info_fields(self) -> list[tuple[str, object]]:
         """The section `persistence` of INFO."""
-        save, loading, status = self._save, self._loading, self._status
+        save, stored, status = self._save, self.stored, self._status
         snapshot = None if save is None else save.snapshot
         running_s = -1 if save is None else (self._clock_ms() - save.began_ms) // 1000
-        fields: list[tuple[str, object]] = [
+        return [
             ("loading", self._engine.loading),
             ("async_loading", 0),
             ("current_cow_peak", 0),
@@ -356,29 +347,18 @@ class Persistence(DataFiles):
             ("rdb_saves", status.saves),
             ("rdb_saves_consecutive_failures", status.failures),
             ("rdb_last_cow_size", 0),
-            ("rdb_last_load_keys_expired", status.loaded_expired),
-            ("rdb_last_load_keys_loaded", status.loaded_keys),
+            ("rdb_last_load_keys_expired", stored.loaded_expired),
+            ("rdb_last_load_keys_loaded", stored.loaded_keys),
             *self.log.info_fields(),
             ("grapevine_disk_failure", self.failure),
             ("grapevine_rdb_save_due", self.is_save_due),
-            ("grapevine_aof_dropped_bytes", status.dropped_bytes),
+            ("grapevine_aof_dropped_bytes", stored.dropped_bytes),
             ("grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"),
             ("grapevine_encryption_key", self._files.key_name),
             ("module_fork_in_progress", 0),
             ("module_fork_last_cow_size", 0),
+            *stored.progress_fields(),
         ]
-        if loading is not None:
-            part = loading.loaded_bytes / max(1, loading.total_bytes)
-            spent_s = self._now_s() - loading.began_s
-            fields += [
-                ("loading_start_time", loading.began_s),
-                ("loading_total_bytes", loading.total_bytes),
-                ("loading_rdb_used_mem", 0),
-                ("loading_loaded_bytes", loading.loaded_bytes),
-                ("loading_loaded_perc", f"{100 * part:.2f}"),
-                ("loading_eta_seconds", round(spent_s * (1 - part) / part) if part else 1),
-            ]
-        return fields
 
     # --- commands -----------------------------------------------------------------------------------------
     def save(self, session: Session) -> Reply:
@@ -518,156 +498,19 @@ class Persistence(DataFiles):
         self._save_at_end = self._ends_anyway = True
 
     # --- startup and shutdown -----------------------------------------------------------------------------
-    async def find(self, *, log_is_switched: bool = False) -> bool:
-        """Looks for data to load and puts its position in `found`. False if there is none.
-
-        Args:
-            log_is_switched: the cluster decides `appendonly`. It may then be on although no new log has
-                replaced one that was turned off, so a later snapshot wins.
-
-        Raises:
-            LoadError: a file is unreadable or invalid.
-        """
-        loading = self._loading = _Loading(int(self._now_s()), 0)
-        self._loader = Loader(self._files, self._blocking, self._jobs.pause, self._note_progress)
-        self._log_loader = LogLoader(
-            self._engine,
-            self._loader,
-            self.log.directory,
-            self._config.text("appendfilename"),
-            files=self._files,
-            blocking=self._blocking,
-            truncated=self._config.flag("aof-load-truncated"),
-            hole_tail_bytes=self._config.integer("aof-load-corrupt-tail-max-size"),
-            now_s=loading.began_s,
-        )
-        self._manifest = self._single = None
-        if self._config.flag("appendonly"):
-            with self._saying_how_to_go_without(log=True):
-                self._manifest = await self._log_loader.read_manifest()
-            single = Path(self._config.text("dir")) / self._config.text("appendfilename")
-            if log_is_switched and self._manifest is not None and await self._is_overtaken(self._manifest):
-                log.warning("the log in %s is not loaded, because the snapshot is newer", self.log.directory)
-                self._manifest = None
-                return await self._find_snapshot()
-            if self._manifest is not None:
-                with self._saying_how_to_go_without(log=True):
-                    self.found = await self._log_loader.scan(self._manifest)
-                return True
-            try:
-                paths = await self._blocking(self._log_files, single)
-            except OSError as error:
-                raise LoadError(f"cannot load {error.filename}: {error.strerror}") from error
-            if unlisted := [path.name for path in paths if path != single]:  # Redis starts without them too
-                log.warning(
-                    "%s is missing, so the data in %s is not loaded. The files are kept: to load them, stop"
-                    " the node, give each file that is then NAME.unlisted-N its old name back, and list"
-                    " them in the manifest",
-                    self.log.manifest_path,
-                    ", ".join(unlisted),
-                )
-            if single in paths:
-                self._single = single
-                return True
-        return await self._find_snapshot()
-
-    async def _is_overtaken(self, manifest: LogManifest) -> bool:
-        try:
-            is_outdated = await self.log.is_outdated(manifest)
-        except (OSError, BadLogManifest) as error:
-            raise LoadError(
-                f"cannot tell whether the log in {self.log.directory} is current: {error}"
-            ) from error
-        return is_outdated and self.has_file and await self._size(self.path) is not None
-
-    async def _find_snapshot(self) -> bool:
-        if not self.has_file or await self._size(self.path) is None:
-            self._loading = None
-            return False
-        with self._saying_how_to_go_without(log=False):
-            self.found = await self._loader.peek(self.path)
-        return True
-
     async def load(self, *, keep_expired: bool, room_bytes: Callable[[], int | None] = lambda: None) -> None:
-        """Loads the data found, if any, and starts the append-only log if it is on. Clients get LOADING
-        meanwhile.
-
-        Args:
-            keep_expired: also load expired keys. This node may become a replica, whose primary expires them.
-            room_bytes: see Loader.
-
-        Raises:
-            LoadError: the data cannot be loaded, or the AOF cannot be written. The process must exit.
-        """
-        self._loader.room_bytes = room_bytes
-        found, keys, began_ms = self._loading is not None, 0, self._clock_ms()
-        stream_position: StreamPosition | None = None
-        from_log = self._manifest is not None or self._single is not None
+        """Loads what `stored.find` has found, and starts the AOF if it is on. See `StoredData.load`."""
         logged = self._config.flag("appendonly")
         self._switching = True  # CONFIG SET appendonly takes effect after the loading
-        with self._saying_how_to_go_without(log=from_log):
-            if from_log:
-                stream_position, keys, began_ms = await self._load_log()
-            elif found:
-                # The AOF's base and replicas that resume have the expired keys too, and need a DEL for each.
-                shared = logged or self.found is not None
-                began_ms, decoder = await self._load(keep_expired=keep_expired or shared)
-                stream_position, keys = StreamPosition.from_facts(decoder.aux), decoder.key_count
-        try:
-            no_room = os.strerror(errno.ENOSPC) if self._torn else ""
-            appendable = False
-            try:
-                if logged and not no_room:
-                    if found and not from_log:  # the snapshot file becomes the base of the AOF
-                        await self.log.adopt(self.path)
-                    appendable = True
-                    await self.log.prepare()
-            except OSError as error:
-                if error.errno not in NO_ROOM:
-                    raise
-                no_room = error.strerror or str(error)
-            # No await from here on: no data may change between the end of loading and the start of the AOF.
-            if found:
-                self._end_loading(stream_position, keys, began_ms)
-            else:
-                self._replication.end_loading(None)
-            if no_room:
-                self.log.postpone(no_room, appendable=appendable)
-            if logged:
-                self.log.open()
-        except OSError as error:
-            why = error.strerror or error
-            raise LoadError(f"cannot write the log in {self.log.directory}: {why}") from error
-        self._note_evictions(keys)
+        await self.stored.load(keep_expired=keep_expired, room_bytes=room_bytes)
+
         self._switching = False
         if logged != self._config.flag("appendonly"):
             self._switch_log(not logged)
 
-    def _log_files(self, single: Path) -> list[Path]:
-        """The AOF files that hold data: the single file, and those in the log's directory. Blocks."""
-        names = [name for name in self._files.names(self.log.directory) if name.startswith(f"{single.name}.")]
-        paths = [self.log.directory / name for name in names if name.endswith((".aof", ".rdb"))]
-        return list(filter(self._files.size, [single, *paths]))
-
-    @contextmanager
-    def _saying_how_to_go_without(self, *, log: bool) -> Iterator[None]:
-        try:
-            yield
-        except LoadError as error:
-            way = "The file is left as it is; to start without it, move it away or name another with --set"
-            way += " dbfilename=NAME"
-            if log:
-                way = f"To start without the log: --set appendonly=no, or move {self.log.directory} away"
-            raise LoadError(f"{error}. {way}") from error
-
-    async def _size(self, path: Path) -> int | None:
-        with loading_file(path):
-            size_bytes: int | None = await self._blocking(self._files.size, path)
-        return size_bytes
-
     @contextmanager
     def before_loading(self) -> Iterator[None]:
-        """For changes of the configuration before `find`. They start no log, because `load` does that."""
+        """For changes of the configuration at the start. They start no log, because `load` does that."""
         self._switching = True
         try:
             yield
@@ -832,7 +675,8 @@ class Persistence(DataFiles):
 
     async def _write_once(self, save: _Save) -> str | None:
         """Returns words for the log; None if the save must begin again. Raises as `write_snapshot`."""
-        moment, save.later = save.later, None
+        moment = save.later
+        save.later = None
         moment = moment or self._moment_of(await self._take_snapshot())
         outdatings = moment.outdatings
 
@@ -856,7 +700,8 @@ class Persistence(DataFiles):
                     return None
                 raise
 
-        self._saved_changes, self._saved_position = moment.changes, moment.position
+        self._saved_changes = moment.changes
+        self._saved_position = moment.position
         if (outdatings, moment.due_ms) == (self._outdatings, self._save_due_ms):
             self._save_due_ms = None
         return f"saved {snapshot.entry_count} keys, {size_bytes} bytes,"
@@ -886,9 +731,8 @@ class Persistence(DataFiles):
             self._engine.effects.activate()
 
         settings, position = self._replication.settings, self._replication.stream_position
-        is_routine = (
-            self.log.has_all or not self.log.on
-        )  # writes and slot moves may wait for a log's first base
+        # Writes and slot moves may wait for a log's first base.
+        is_routine = self.log.has_all or not self.log.on
         is_gentle = is_routine and self._config.flag("router-hide-cluster")
         return PacedSnapshot(
             self._engine,
@@ -939,14 +783,15 @@ class Persistence(DataFiles):
 
     async def _linkable_position(self, path: Path) -> StreamPosition | None:
         """That of this file, if it may replace ours. Raises LoadError."""
-        own = await self._loader.peek(self.path) if await self._size(self.path) else None
-        theirs = await self._loader.peek(path)
+        own = await self.stored.position_of(self.path)
+        theirs = await self.stored.position_of(path)
         fits = self._is_whole and may_link(theirs, own, self._replication.stream_position)
         return theirs if fits and self._leaves_saves_to_primary else None
 
     async def _link(self, save: _Save) -> str | None:
         """Like `_write_once`. Raises SaveCancelled if no link is possible: the rules decide then."""
-        source, save.source = save.source, None
+        source = save.source
+        save.source = None
         try:
             link = await self._blocking(link_beside, source, self.path)
             try:
@@ -965,68 +810,14 @@ class Persistence(DataFiles):
 
         await self._blocking(self._files.sync_directory, self.path.parent)
         self._saved_changes = max(self._saved_changes, self._linked.changes_in(position.offset))
-        self._saved_position, self._discounted = position, 0
+        self._saved_position = position
+        self._discounted = 0
         return f"linked {source}"
 
     # --- inside: loading ----------------------------------------------------------------------------------
-    def _begin_loading(self, what: object, total_bytes: int) -> int:
-        """Enters the loading state. Returns the current time in ms."""
-        assert self._loading is not None
-        self._loading.total_bytes = total_bytes
-        self._replication.data.begin_loading()
-        log.info("loading %s: %d bytes", what, total_bytes)
-        return self._clock_ms()
-
-    def _note_progress(self, more_bytes: int) -> None:
-        assert self._loading is not None
-        self._loading.progress(more_bytes)
-        # The commands of an AOF need every key. A replica would only fetch the evicted ones again.
-        if self._manifest is None and self._single is None and not self._replication.is_replica:
-            self._replication.data.trim_if_full()
-
-    def _note_evictions(self, loaded_keys: int) -> None:
-        keyspace = self._engine.keyspace
-        evicted = loaded_keys - sum(map(keyspace.size, range(keyspace.database_count)))
-        if evicted > 0:
-            log.warning(
-                "%s exceeds maxmemory: %d keys were evicted, so replication needs a full sync",
-                self.path,
-                evicted,
-            )
-            self._replication.leave_history()
-
-    def _end_loading(self, stream_position: StreamPosition | None, keys: int, began_ms: int) -> None:
-        self._loading = None
+    def _note_loaded(self) -> None:
         self._saved_changes = self._engine.keyspace.changes
         self._discounted = 0
-        self._status.loaded_keys = keys
-        self._replication.end_loading(stream_position)
-        log.info("loaded %d keys in %d ms", keys, self._clock_ms() - began_ms)
-
-    async def _load(self, *, keep_expired: bool) -> tuple[int, Decoder]:
-        """Loads the snapshot file. Returns the start time and the decoder with its results."""
-        path = self.path
-        began_ms = self._begin_loading(path, await self._size(path) or 0)
-        decoder = await self._loader.load_snapshot(path, self._engine.keyspace, keep_expired=keep_expired)
-        adopt_state(self._engine, decoder, path)
-        self._status.loaded_expired = decoder.expired_count
-        return began_ms, decoder
-
-    async def _load_log(self) -> tuple[StreamPosition | None, int, int]:
-        """Loads the AOF. Returns its replication position, the number of keys, and the start time."""
-        keyspace, manifest = self._engine.keyspace, self._manifest
-        if manifest is None:
-            assert self._single is not None
-            began_ms = self._begin_loading(self._single, await self._size(self._single) or 0)
-            loaded = await self._log_loader.load_single(self._single, self.log.claim)
-        else:
-            sizes = [await self._size(self.log.directory / file.name) or 0 for file in manifest.files()]
-            began_ms = self._begin_loading(self.log.directory, sum(sizes))
-            loaded = await self._log_loader.load(manifest)
-        self.log.loaded(loaded.manifest, loaded.total_bytes)
-        self._status.dropped_bytes, self._torn = loaded.dropped_bytes, loaded.torn
-        keys = sum(map(keyspace.size, range(keyspace.database_count)))
-        return loaded.stream_position, keys, began_ms
 
     async def _reload(self, save: bool) -> Reply:
         engine = self._engine
@@ -1036,20 +827,13 @@ class Persistence(DataFiles):
                 return Failure(f"ERR {trouble}".encode())
             if self._replication.copy.state is not CopyState.LEADING:
                 return Failure(f"ERR DEBUG RELOAD: the data {self._replication.copy.state.value}".encode())
+
             self._replication.data.happened(CopyEvent.RELOAD)
-            take_back = shard_state.set_aside(engine)
             try:
-                self._loading = _Loading(int(self._now_s()), 0)
-                self._loader = Loader(self._files, self._blocking, self._jobs.pause, self._loading.progress)
-                began_ms, decoder = await self._load(keep_expired=True)
-                self._end_loading(None, decoder.key_count, began_ms)
+                await self.stored.reload()
             except LoadError as error:
-                take_back()
-                self._end_loading(None, 0, self._clock_ms())
                 return Failure(f"ERR {error}. The data is unchanged".encode())
-            finally:
-                engine.touch_database(-1)
-            engine.keyspace.drop_aside()
+
             if not save and engine.effects.active:  # the data has changed: force full syncs
                 engine.effects.reset(engine.effects.offset + 1)
             return OK

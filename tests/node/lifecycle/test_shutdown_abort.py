@@ -65,7 +65,7 @@ async def test_the_end_of_a_reload_lets_no_write_into_a_shutdown(nursery, tmp_pa
 
 async def test_an_abort_lets_no_write_into_a_reload(nursery, tmp_path, monkeypatch):
     node, address = await waiting_for_a_replica(nursery, tmp_path, monkeypatch)
-    load = node.persistence._load
+    load = node.persistence.stored._load
     has_saved = trio.Event()
     may_load = trio.Event()
 
@@ -74,7 +74,7 @@ async def test_an_abort_lets_no_write_into_a_reload(nursery, tmp_path, monkeypat
         await may_load.wait()
         return await load(**options)
 
-    monkeypatch.setattr(node.persistence, "_load", load_later)
+    monkeypatch.setattr(node.persistence.stored, "_load", load_later)
     async with trio.open_nursery() as clients:
         clients.start_soon(call, address, "DEBUG RELOAD")
         await waiting.until(has_saved.is_set)

@@ -3,18 +3,18 @@
 import pytest
 
 from node.monitoring.readiness import why_not_ready
-from node.persistence.manager import Persistence
+from node.persistence.stored_data import StoredData
 from tests.support.in_process import start_node
 
 
 @pytest.mark.parametrize("kind", ["replication-group=no", "replication-group=yes"])
 async def test_a_node_that_looks_for_its_files_is_not_ready(nursery, tmp_path, monkeypatch, kind):
-    find, reasons = Persistence.find, []
+    find, reasons = StoredData.find, []
 
-    async def probed(persistence, **options):
-        reasons.append(why_not_ready(persistence._engine.context))
-        return await find(persistence, **options)
+    async def probed(stored, **options):
+        reasons.append(why_not_ready(stored._engine.context))
+        return await find(stored, **options)
 
-    monkeypatch.setattr(Persistence, "find", probed)
+    monkeypatch.setattr(StoredData, "find", probed)
     await start_node(nursery, tmp_path, kind)
     assert list(map(bool, reasons)) == [True]

@@ -18,6 +18,7 @@ from node.engine.sockets.pump import boottime_ms
 from node.persistence import manager
 from node.persistence.loading import LoadError
 from node.persistence.manifest import LogFile, LogManifest
+from node.persistence.stored_data import StoredData
 from node.snapshots.disk import Files
 from node.snapshots.saving import SaveCancelled
 from tests.support.in_process import TIMEOUT_MS, call, pipeline, start_node
@@ -472,16 +473,16 @@ async def test_a_single_file_does_not_silently_replace_a_log_without_a_manifest(
 async def test_a_log_that_is_turned_on_during_loading_starts_once(nursery, tmp_path, monkeypatch):
     first, address = await start_node(nursery, tmp_path)
     await pipeline(address, "SET old 1", "SAVE")
-    load, states = manager.Persistence._load, []
+    load, states = StoredData._load, []
 
     async def load_and_switch(self, **options):
         loaded = await load(self, **options)
         await call(address._replace(port=self._config.integer("port")), "CONFIG SET appendonly yes")
-        await until(lambda: not self._jobs.running)
-        states.append(self.log.on)
+        await until(lambda: not self._aof._jobs.running)
+        states.append(self._aof.on)
         return loaded
 
-    monkeypatch.setattr(manager.Persistence, "_load", load_and_switch)
+    monkeypatch.setattr(StoredData, "_load", load_and_switch)
     second, address = await restarted(nursery, tmp_path, first)
     assert states == [False]
     await until(lambda: second.persistence.log.has_all and not second.persistence.log.rewriting)
