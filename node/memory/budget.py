@@ -153,6 +153,7 @@ class Budget:
         guest_room_bytes: kept free for the commands that run in the container (guests.py).
 
     Attributes:
+        local_replica_count: this node's replicas among those nodes. Each stores every write again.
         guest_bytes: the part of `Usage.outside` that such commands hold now.
         data_bytes_min: the lowest ceiling, so that a neighbour in the cgroup cannot take everything.
         slack_bytes: the part of the free memory that new keys do not take.
@@ -168,6 +169,7 @@ class Budget:
         guest_room_bytes: int = 0,
     ) -> None:
         self.node_count = node_count
+        self.local_replica_count = 0
         self.limit_bytes = limit_bytes
         self.share_bytes = min(max(limit_bytes // PARTS, SHARE_BYTES_MIN), SHARE_BYTES_MAX)
         self.replication_share_bytes = max(self.share_bytes, backlog_bytes + NEAR_BYTES)
@@ -283,16 +285,30 @@ class Budget:
         window = max(share, usage.replication + room)
         return Limits(
             data=data,
-            heap_room=max(
-                self._brink_bytes - usage.total, self.data_bytes_min - usage.data - usage.fragmentation
-            ),
+            heap_room=self.heap_room_bytes(usage),
             request=max(share // 2, room),
             window=1 << window.bit_length() - 1,
-            scripts=max(share // 2, usage.scripts + room),
+            scripts=self.script_bytes(usage),
             queries=self.query_bytes(usage),
             second_copy=usage.data <= room + usage.fragmentation + borrowed,
             growth_step=min(max(room // 8 // self.node_count, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
         )
+
+    def heap_room_bytes(self, usage: Usage) -> int:
+        """How much the heap may grow before writes are refused."""
+        room = (self._brink_bytes - usage.total) // (1 + self.local_replica_count)
+        return max(room, self.data_bytes_min - usage.data - usage.fragmentation)
+
+    def script_bytes(self, usage: Usage) -> int:
+        """The limit of all of Lua."""
+        return max(self.share_bytes // 2, usage.scripts + max(0, self._mark_bytes - usage.total))
+
+    def after_script(self, usage: Usage, stored_bytes: int, stream_bytes: int) -> Usage:
+        """The usage once the local replicas have applied a script's additions to the heap and the stream."""
+        # A replica holds an open transaction twice: as queued commands, and as bytes for its own backlog.
+        unread_bytes = min(stream_bytes, usage.replication)
+        copied_bytes = self.local_replica_count * (stored_bytes + 2 * unread_bytes)
+        return usage._replace(outside=usage.outside + copied_bytes)
 
     def resident_bytes_max(self, usage: Usage) -> int:
         """The resident size at which a long command that still grows is stopped: halfway into the reserve."""

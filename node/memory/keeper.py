@@ -20,7 +20,7 @@ from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import Config, StartError
 from node.config.siblings import Siblings
 from node.engine.data.accounts import trim_malloc
-from node.engine.memory.resident import limit_resident
+from node.engine.memory.resident import limit_resident, review_scripts_with
 from node.engine.requests.queries import QUERIES
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
@@ -116,6 +116,7 @@ class MemoryKeeper:
             self._pump.set_budget(0, 0)
             QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
             limit_resident(-1, 0)
+            review_scripts_with(None)
             os.close(self._statm)
             self._statm = -1
 
@@ -126,6 +127,11 @@ class MemoryKeeper:
             if self._is_due:
                 self._lift_limits()
             return
+
+        if self._replication is not None:
+            replica_count = len(self._replication.feeder.source.replicas)
+            budget.local_replica_count = min(replica_count, self._node_count - 1)
+
         usage = self._measure()
         taken: set[Step] = set()
         loading = self._replication is not None and self._replication.copy.is_syncing
@@ -376,14 +382,26 @@ class MemoryKeeper:
             QUERIES.limit_bytes = self.budget.query_bytes(self._measure())
             self._engine.event_counts["memory_limit_queries_refused"] += wanted_bytes > QUERIES.limit_bytes
 
+    def _review_script(self, stored_bytes: int, stream_bytes: int) -> None:
+        """Recomputes the limits of a running script. No step may free memory in the middle of it."""
+        if (budget := self.budget) is not None:
+            usage = budget.after_script(self._measure(), stored_bytes, stream_bytes)
+            evictor = self._engine.evictor
+            evictor.set_ceiling(evictor.ceiling_bytes, budget.heap_room_bytes(usage))
+            self._limit_scripts(budget.script_bytes(usage))
+
+    def _limit_scripts(self, size_bytes: int) -> None:
+        self._scripts.memory_limit_bytes = min(size_bytes, self._config.integer("script-memory-limit"))
+
     def _apply(self, limits: Limits, usage: Usage) -> None:
         self._pump.set_budget(limits.request, limits.growth_step)
         QUERIES.limit_bytes, QUERIES.on_shortage = limits.queries, self._review_queries
-        self._scripts.memory_limit_bytes = min(limits.scripts, self._config.integer("script-memory-limit"))
+        self._limit_scripts(limits.scripts)
         if self._replication is None:
             return
         evictor = self._engine.evictor
         evictor.set_ceiling(limits.data, limits.heap_room)
+        review_scripts_with(self._review_script)
         self._replication.limit_memory(limits.window, second_copy=limits.second_copy)
         if limits.data == evictor.limit_bytes <= usage.data:
             if self._replication.is_replica:

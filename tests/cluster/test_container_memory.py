@@ -4,6 +4,7 @@ import random
 import shutil
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -30,6 +31,7 @@ class DropIn:
         self.container = container
         self.directory = directory
         port, first, *_ = free_ports(8)
+        self.node_ports = (first, first + 1)
         self.up = f"up --drop-in --detach --router-port {port} --port {first}"
         self.client = redis.Redis(port=port, socket_timeout=60)
 
@@ -199,3 +201,45 @@ def test_the_kernel_kills_no_node_whose_data_does_not_fit(drop_in):
 
             assert kill_count(group) == 0
             assert "does not fit into the container" in done.stderr
+
+
+GREEDY_SCRIPTS = [
+    "return #string.rep('x', ARGV[1] * 1e6)",
+    "local all = {} for at = 1, ARGV[1] * 1e3 do all[at] = string.rep('x', 1e3) .. at end",
+    "local all, one = {}, string.rep('x', 1e6) for at = 1, ARGV[1] do all[at] = one end return all",
+    "local all, one = {}, string.rep('x', 1e6) for at = 1, ARGV[1] do all[at] = one end cjson.encode(all)",
+    "local all, one = {}, string.rep('x', 1e6) for at = 1, ARGV[1] do all[at] = one end cmsgpack.pack(all)",
+    "redis.call('SET', KEYS[1], 1) redis.call('SETRANGE', KEYS[1], ARGV[1] * 1e6, 'x')",
+    "local one = string.rep('x', 1e6) for at = 1, ARGV[1] do redis.call('RPUSH', KEYS[1], one) end",
+    "local one = string.rep('x', 1e3) for at = 1, ARGV[1] * 1e3 do redis.call('SET', at, one) end",
+    "for at = 1, ARGV[1] do redis.call('SETRANGE', at, 1e6, 'x') end",
+    "redis.call('SET', KEYS[1], 1) redis.call('SETRANGE', KEYS[1], ARGV[1] * 4e5, 'x')",
+    "local one = string.rep('x', 1e6) for at = 1, ARGV[1] do redis.call('SET', KEYS[1], one) end",
+]
+
+
+def has_caught_up(drop_in):
+    offsets = set()
+    for port in drop_in.node_ports:
+        with redis.Redis(port=port) as node:
+            offsets.add(node.info("replication")["master_repl_offset"])
+    return len(offsets) == 1
+
+
+@pytest.mark.parametrize("script", GREEDY_SCRIPTS, ids=range(len(GREEDY_SCRIPTS)))
+def test_a_proven_script_cannot_make_the_kernel_kill_its_node(drop_in, script):
+    """Such a node could not tell its router, which would let a retry through to the last copy."""
+    with real_container(400) as group:
+        done = drop_in.up_in(group)
+        assert done.returncode == 0, done.stderr
+        try:
+            drop_in.client.set("kept", 1)
+            drop_in.client.eval(script, 1, "grown", 1)
+            with suppress(redis.ResponseError):  # it may be refused
+                drop_in.client.eval(script, 1, "grown", 500)
+
+            assert drop_in.client.get("kept") == b"1"
+            wait_until(lambda: has_caught_up(drop_in), "the replica has caught up")
+        finally:
+            kill_leftovers(drop_in.directory)
+        assert kill_count(group) == 0

@@ -2,6 +2,7 @@
 
 Commands such as SORT and ZUNION build temporary results that are not accounted anywhere. The checks of node/memory/ are too
 infrequent for them, so the supervisor of long commands calls this module at its checkpoints.
+No check runs during a script either, so a script that writes much asks for one here.
 """
 
 from libc.stdint cimport int64_t
@@ -17,6 +18,19 @@ cdef int64_t PAGE_BYTES = resource.getpagesize()
 cdef int statm = -1
 cdef int64_t bytes_max = 0
 cdef int64_t last_bytes = 0
+cdef object script_reviewer = None
+
+
+def review_scripts_with(reviewer):
+    """Sets the function that `review_script` calls; None: there is none."""
+    global script_reviewer
+    script_reviewer = reviewer
+
+
+def review_script(int64_t stored_bytes, int64_t stream_bytes):
+    """Has the limits computed again for a running script, which has added this much to the heap and to the stream."""
+    if script_reviewer is not None:
+        script_reviewer(stored_bytes, stream_bytes)
 
 
 def limit_resident(int statm_fd, int64_t limit_bytes):

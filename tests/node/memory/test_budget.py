@@ -64,6 +64,17 @@ def test_a_neighbour_cannot_take_everything():
     assert limits.heap_room == SHARE - MB
 
 
+def test_a_write_leaves_room_for_its_copies_in_the_same_container():
+    budget = Budget(LIMIT, has_maxmemory=True, node_count=2)
+    usage = Usage(keys=100 * MB, replication=64 * MB)
+    whole_bytes = budget.heap_room_bytes(usage)
+    assert budget.after_script(usage, 10 * MB, 4 * MB) == usage
+
+    budget.local_replica_count = 1
+    assert budget.heap_room_bytes(usage) == whole_bytes // 2
+    assert budget.after_script(usage, 10 * MB, 4 * MB).outside == 18 * MB
+
+
 def test_queries_give_way_before_keys():
     budget = Budget(LIMIT, has_maxmemory=True)
     assert budget.limits(Usage(keys=280 * MB)).queries == 100 * MB
