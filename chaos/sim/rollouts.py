@@ -42,8 +42,9 @@ class Rollouts:
 
     Args:
         shape: as in SHAPES; None lets the seed choose.
-        durability: the value of `write-durability`. A copy that is left alone may acknowledge writes.
-        keeps_votes: plants a bug: members stop without a roll call.
+        durability: the value of `write-durability`.
+        write_quorum: the parameter. With 1, a copy that is left alone may acknowledge writes.
+        keeps_votes: members stop without a roll call, which is a bug unless they all stop.
     """
 
     def __init__(
@@ -52,6 +53,7 @@ class Rollouts:
         shape: tuple[int, int, int] | None = None,
         *,
         durability: str = "async",
+        write_quorum: int = 1,
         keeps_votes: bool = False,
     ) -> None:
         self.events = Events(f"rollouts {seed}")
@@ -70,7 +72,7 @@ class Rollouts:
             voters=1,
             routers=routers,
             durability=durability,
-            settings=("write-quorum=1",),
+            settings=(f"write-quorum={write_quorum}",),
             checked_as="async",
         )
 
@@ -105,11 +107,11 @@ class Rollouts:
         self._check_service_without(successor)
 
     def stop_primary_and_bystander(self, delay_ms: int) -> None:
-        """The first shard's primary stops. After `delay_ms`, its other replica stops, dies or freezes."""
+        """The first shard's primary stops. After `delay_ms`, another replica stops, dies or freezes."""
         self._start_clients()
         primary, *replicas = self._first_shard()
         successor = self._stop_until_nominated(primary, replicas)
-        (bystander,) = (each for each in replicas if each is not successor)
+        bystander = next(each for each in replicas if each is not successor)
 
         faults = (
             partial(self._terminate, bystander),
@@ -130,13 +132,14 @@ class Rollouts:
 
         self._check_service_without(primary)
 
-    def stop_both_copies(self, delay_ms: int) -> None:
-        """The first shard's only replica stops, and its primary `delay_ms` later. No reply may stay held."""
+    def stop_all_copies(self, delay_ms: int) -> None:
+        """The first shard's replicas stop, and its primary `delay_ms` later. No reply may stay held."""
         self._start_clients()
-        primary, replica = self._first_shard()
+        primary, *replicas = self._first_shard()
         gate = primary.node.engine.gate
 
-        replica.later(0, partial(self._terminate, replica))
+        for replica in replicas:
+            replica.later(0, partial(self._terminate, replica))
         primary.later(delay_ms, partial(self._terminate, primary))
         self._wait("the exit", lambda: not primary.alive, STOP_MS)
 
@@ -155,14 +158,56 @@ class Rollouts:
         self._start_clients()
         primary, successor, *_ = self._first_shard()
 
-        def invite() -> None:
-            successor.node.jobs.start_own(partial(fail_over, successor.node.cluster, ""))
-
-        successor.later(0, invite)
+        self._invite(primary, successor)
         self._wait("a handover", lambda: primary.node.cluster.handing_over, STOP_MS, poll_interval_ms=1)
         successor.later(delay_ms, partial(self._terminate, successor))
 
         self._check_service_without(successor)
+
+    def cut_off_invited_successor(self, delay_ms: int) -> None:
+        """A replica gets CLUSTER FAILOVER, and loses its link to the primary `delay_ms` after that."""
+        self._start_clients()
+        primary, successor, *_ = self._first_shard()
+
+        self._invite(primary, successor)
+        primary.later(
+            delay_ms, partial(self._network.part, [primary.machine.number], [successor.machine.number])
+        )
+
+        self.events.run_until(self.events.now_ms + AWAY_MS)
+        self._check_clients()
+
+    def switch_to_quorum_in_handover(self, delay_ms: int) -> None:
+        """A replica gets CLUSTER FAILOVER, and `write-durability` changes `delay_ms` after that."""
+        self._start_clients()
+        primary, successor, *_ = copies = self._first_shard()
+
+        self._invite(primary, successor)
+        for each in copies:
+            each.later(delay_ms, partial(each.node.config.set_many, [("write-durability", "quorum")]))
+
+        self._wait("the handover", lambda: bool(successor.leadership), WRITE_GAP_MS)
+        self._check_clients()
+
+    def stop_primary_whose_disk_fails(self) -> None:
+        """Its nomination of a successor is the first write that fails."""
+        self._start_clients()
+        primary, *_ = self._first_shard()
+
+        primary.machine.disk_fails = True
+        primary.later(0, partial(self._terminate, primary))
+
+        self._wait("the handover", lambda: not primary.node.cluster.election.leads, 2 * STOP_MS)
+
+    def _invite(self, primary: Process, successor: Process) -> None:
+        """Sends CLUSTER FAILOVER, and returns when the primary knows of it."""
+
+        def invite() -> None:
+            successor.node.jobs.start_own(partial(fail_over, successor.node.cluster, ""))
+
+        duties = primary.node.cluster.duties
+        successor.later(0, invite)
+        self._wait("a nomination", lambda: duties.successor != "", STOP_MS, poll_interval_ms=1)
 
     def stop_candidate(self, delay_ms: int) -> None:
         """The first shard's primary is killed, and a replica stops `delay_ms` into its campaign."""
@@ -197,6 +242,8 @@ class Rollouts:
     def _start_clients(self) -> None:
         gap_ms = WRITE_GAP_MS + (0 if self.cluster.durability == "async" else OVERDUE_MS)
         clients = {"count": 3, "rest_ms": [10, 30], "write_gap_ms_max": gap_ms}
+        if self.cluster.durability != "async":
+            clients["patience_ms"] = [RETURN_MS, RETURN_MS]  # or they would leave before a late UNKNOWN
         scenario = {"safety_ms": 1, "liveness_ms": 1, "clients": clients}
         self.cluster.start_clients(draw_from("rollouts", scenario, self.events.rng("options")))
 

@@ -78,7 +78,7 @@ class NodeSurvey:
     Attributes:
         config: the parameters of this start, with those that the cluster has decided.
         before: those of the last start. The launcher renames the files later.
-        is_log_switched: see `Persistence.find`.
+        is_log_switched: see `StoredData.find`.
         stopped: the digests of the snapshots after the last stop; None after a kill.
     """
 

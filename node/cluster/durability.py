@@ -18,7 +18,8 @@ transaction.
 
 While a replica that `write-quorum` requires is away, as in a restart, a write could not be confirmed, and a
 pop would lose its job. So writes wait before they run, and held replies stay held, until the replica is back
-or `absent_copy_ms` have passed. A replica that stops by plan first confirms all that has run.
+or `absent_copy_ms` have passed. A replica that stops by plan first confirms all that has run. New writes
+then wait in the same way, until it is back or out of the set.
 """
 
 from __future__ import annotations
@@ -72,6 +73,7 @@ class Durability:
         self.awaits_catch_up = False
         self.on_long_wait: Callable[[str], None] = lambda _: None
         self._absent_since_ms: int | None = None  # None unless a required replica is away, or catches up
+        self._stopped: set[str] = set()  # the members of the set that have stopped by plan
         self._holds_writes = False
         self._told_refusal: bytes | None = None  # the one that clients get
         self._stricter_from = 0  # while a stricter mode is not decided yet: the offset at which it was set
@@ -123,9 +125,11 @@ class Durability:
         return len(self._shard.in_sync)
 
     @property
-    def awaits_removal(self) -> bool:
-        """As `InSync.awaits_removal`; False unless we lead."""
-        return self._in_sync is not None and self._in_sync.awaits_removal
+    def awaits_vote(self) -> bool:
+        """Whether no write can be committed until the voters record `quorum`, or a smaller set."""
+        if self._in_sync is None:
+            return False
+        return self._in_sync.awaits_removal or (self.quorum_wanted and not self._shard.quorum)
 
     @property
     def expects_commit(self) -> bool:
@@ -201,6 +205,7 @@ class Durability:
         self._refuse("")
         self._hold_writes(False)
         self._absent_since_ms = None
+        self._stopped.clear()
 
     def propose(self, topology: Topology) -> tuple[str, ...] | None:
         """Returns the set that the caller must now propose, with the wanted mode; None for no change.
@@ -281,10 +286,14 @@ class Durability:
 
     def _mind_absence(self, in_sync: InSync, now_ms: int, *, can_confirm: bool, behind: set[str]) -> None:
         """Holds writes from a required replica's departure until they can be confirmed, or time is up."""
-        staying = {each.member_id for each in self._feeder.source.attached() if not each.is_leaving}
-        present = staying.intersection(self._acknowledgements(), in_sync.decided)
-        is_missed = in_sync.quorum and 1 + len(present) < in_sync.copies_min <= len(in_sync.decided)
-        is_back = not in_sync.quorum or (can_confirm and 1 + len(present - behind) >= in_sync.copies_min)
+        leaving = {each.member_id for each in self._feeder.source.attached() if each.is_leaving}
+        present = (self._acknowledgements().keys() - leaving).intersection(in_sync.decided)
+        self._stopped = (self._stopped | leaving).intersection(in_sync.decided) - present
+
+        are_too_few = 1 + len(present) < in_sync.copies_min <= len(in_sync.decided)
+        are_enough = 1 + len(present - behind) >= in_sync.copies_min
+        is_missed = in_sync.quorum and (are_too_few or bool(self._stopped))
+        is_back = not in_sync.quorum or (can_confirm and are_enough and not self._stopped)
 
         if is_back:
             self._hold_writes(False)
@@ -303,7 +312,7 @@ class Durability:
 
         assert self._absent_since_ms is not None
         if holds:
-            log.info("writes wait for a replica that write-quorum requires")
+            log.info("writes wait for a replica of the in-sync set")
         elif self._clock_ms() - self._absent_since_ms >= ABANDONED_MS:
             self.on_long_wait("it has left while its write waited for a replica")
         self._holds_writes = holds

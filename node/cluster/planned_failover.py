@@ -16,7 +16,7 @@ A slow successor is waited for, and one that has disconnected or is dead by goss
 released, a vote without an outcome is repeated: writes that we took meanwhile would be lost if it had won.
 
 With `quorum`, a write that has run must be committed before the lease is released, or it gets UNKNOWN.
-If another replica fails to confirm it, the attempt ends, and starts again once that one is out of the set.
+If a replica fails to confirm it, the attempt ends, and starts again once that one is out of the set.
 
 A failover waits for a long request, like every task. Another long request could then outlast its time
 limits, so the failover holds its clients from the start if the node has just run one.
@@ -70,7 +70,7 @@ class NotReady(Exception):
 
 
 class SetOutdated(Exception):
-    """A replica must leave the in-sync set before the last writes can be committed."""
+    """The voters must record another in-sync set or mode before the last writes can be committed."""
 
 
 class PlannedFailover:
@@ -116,7 +116,7 @@ class PlannedFailover:
             self._on_decided(decided)
             self._log(decided_ms)
         except SetOutdated:
-            log.info("shard %s: handing over starts again without an overdue replica", self._shard.id)
+            log.info("shard %s: handing over starts again after a vote on the in-sync set", self._shard.id)
         except NotReady as error:
             if self._paused_ms or self._halted_ms == self._node.engine.halted_ms:
                 await self._withdraw(str(error))
@@ -154,6 +154,7 @@ class PlannedFailover:
         async def pause(pause_ms: int) -> None:
             if not self._is_there(self._successor):
                 raise NotReady("it did not catch up: it has disconnected, or does not answer")
+            self._require_current_set()
             await jobs.pause(pause_ms)
 
         if not await jobs.within(STEP_MS, self._node.replication.catch_up(self._successor, pause=pause)):
@@ -166,6 +167,11 @@ class PlannedFailover:
     def _is_there(self, replica_id: str) -> bool:
         attached = self._node.replication.feeder.source.attached()
         return self._is_usable(replica_id) and any(each.member_id == replica_id for each in attached)
+
+    def _require_current_set(self) -> None:
+        durability = self._node.durability
+        if durability.expects_commit and durability.awaits_vote and self._node.service.can_propose:
+            raise SetOutdated
 
     def _require_lead(self) -> None:
         ours = self._node.election
@@ -279,9 +285,8 @@ class PlannedFailover:
         while node.durability.expects_commit:
             if not self._is_there(self._successor):
                 raise NotReady("it has disconnected, or does not answer")
-            if node.durability.awaits_removal:
-                if node.service.can_propose:
-                    raise SetOutdated
+            self._require_current_set()
+            if node.durability.awaits_vote:  # which we cannot propose
                 return
             await node.background_jobs.pause(POLL_INTERVAL_MS)
 

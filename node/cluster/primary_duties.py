@@ -15,7 +15,7 @@ from node.cluster.fitness import Fitness
 from node.cluster.isolated_primary import IsolatedPrimary
 from node.cluster.planned_failover import PlannedFailover
 from node.cluster.primary_parts import PrimaryParts
-from node.cluster.time_limits import SEEN_MS, STEP_MS
+from node.cluster.time_limits import DISK_MS, SEEN_MS, STEP_MS, VOTES_MS
 from node.slots.slot_register import in_sync_set, nomination
 
 log = logging.getLogger("grapevine.cluster")
@@ -72,7 +72,7 @@ class PrimaryDuties:
             return
 
         shard = self._election.shard
-        if self.successor and is_ready and not self._hands_over and not self._removes_first:
+        if self.successor and is_ready and not self._hands_over and not self._votes_first:
             failover = PlannedFailover(
                 self._node,
                 replace(shard, successor=self.successor),
@@ -91,9 +91,11 @@ class PrimaryDuties:
             self._pass_on(shard, now_ms, why)
 
     @property
-    def _removes_first(self) -> bool:
-        """Whether held replies wait for a smaller in-sync set. A handover would end them with UNKNOWN."""
-        return self._node.durability.awaits_removal and self._service.can_propose
+    def _votes_first(self) -> bool:
+        """Whether writes wait for a vote on the set. A handover before that would end them with UNKNOWN."""
+        durability = self._node.durability
+        is_voting = self._changing_set and durability.quorum_wanted
+        return (durability.awaits_vote or is_voting) and self._service.can_propose
 
     def _awaits_joining(self, now_ms: int) -> bool:
         """Whether the successor may still enter the in-sync set, as after a failover or a pause."""
@@ -139,9 +141,13 @@ class PrimaryDuties:
 
     async def nominate(self, successor: str, shard: ShardView) -> None:
         """Makes this primary hand `shard` over. Raises as `Membership.propose`."""
-        if self._service.can_propose:
+
+        async def propose() -> None:
             await self._service.propose(shard_register(shard.id), nomination(successor, shard))
-        else:
+
+        # The proposal may be the first write that finds our disk broken. It then never ends.
+        jobs = self._node.background_jobs
+        if not (self._service.can_propose and await jobs.within(VOTES_MS + DISK_MS, propose())):
             self._chosen = (successor, shard.epoch)
             self._role.wake()
 
@@ -194,7 +200,7 @@ class PrimaryDuties:
         self._chosen = ("", 0)
         self._joins_until_ms = 0
         self._service.lease_wanted = True
-        self._tending_until_ms = 0 if self._removes_first else self._service.now_ms() + TEND_PAUSE_MS
+        self._tending_until_ms = 0 if self._votes_first else self._service.now_ms() + TEND_PAUSE_MS
         self._next_handover_ms = self._service.now_ms() + pause_ms
         self._role.observe()
         self._node.serving.serve_or_not()

@@ -85,13 +85,15 @@ class Departure:
         """
         if self._shard_role is None or keeps_vote:
             await self._leave_data()
+            await self._confirm_writes()
             return
+
         service = self._shard_role.service
         service.set_stopping(True)
         await self._leave_data()
         is_replica = not self._shard_role.election.leads
         try:
-            await self._shard_role.background_jobs.within(CONFIRM_MS, self._confirm_writes(self._shard_role))
+            await self._confirm_writes()
         finally:
             self._replication.freeze()  # or our primary could hand the shard to us while we wait
 
@@ -124,13 +126,16 @@ class Departure:
                 return
             await self._pause(POLL_INTERVAL_MS)
 
-    async def _confirm_writes(self, role: ShardRole) -> None:
+    async def _confirm_writes(self) -> None:
         """With `quorum`, a write that has run at our primary may get its reply only if we confirm it."""
-        replicator = self._replication.replicator
-        if role.election.shard.quorum:
-            replicator.ask_to_leave()
-            while replicator.session is not None:
-                await self._pause(POLL_INTERVAL_MS)
+        role = self._shard_role
+        if role is not None and role.election.shard.quorum:
+            self._replication.replicator.ask_to_leave()
+            await role.background_jobs.within(CONFIRM_MS, self._until_let_go())
+
+    async def _until_let_go(self) -> None:
+        while self._replication.replicator.session is not None:
+            await self._pause(POLL_INTERVAL_MS)
 
     async def _leave_data(self) -> None:
         replication, role = self._replication, self._shard_role
@@ -235,17 +240,12 @@ class Departure:
         source, offset = self._feeder.source, self._replication.offset
         try:
             await self._pass_writes_on()
-            while source.behind(offset) or self._owes_replies():
+            while source.behind(offset):
                 await self._pause(POLL_INTERVAL_MS)
         finally:
             for replica in source.behind(offset):
                 where, lacks = f"{replica.address}:{replica.port}", offset - replica.ack_offset
                 log.warning("replica %s has not confirmed the last %d bytes", where, lacks)
-
-    def _owes_replies(self) -> bool:
-        """With `quorum`: whether a client waits for a write that can still be committed."""
-        role = self._shard_role
-        return role is not None and role.durability.expects_commit and self._engine.gate.waiting_count > 0
 
 
 def _staying_copies(role: ShardRole) -> set[str]:

@@ -74,7 +74,8 @@ async def convert_node_files(
     """Replaces the dump of the cluster in `directory` with the data in `found`. Returns notes for the owner.
 
     Args:
-        is_counted: `rdb_saves` grows, once the dump is in its place.
+        is_counted: `rdb_saves` grows, once the dump is in its place or is left out for lack of room.
+
     Raises:
         Failed, OSError: the old dump stays.
     """

@@ -1,5 +1,7 @@
 """Members that are told to stop, alone or together, leave a majority of the voters behind."""
 
+from functools import partial
+
 import pytest
 
 from chaos.sim.checkers import Violation
@@ -29,27 +31,47 @@ def test_a_successor_that_stops_gives_the_shard_back_to_a_primary_that_stays(del
     Rollouts(1, (1, 1, 3)).stop_invited_successor(delay_ms)
 
 
+@pytest.mark.parametrize("write_quorum", [pytest.param(1, marks=pytest.mark.extended), 2])
 @pytest.mark.parametrize(
-    ("routine", "shape", "delay_ms"),
+    ("routine", "delay_ms"),
     [
-        (Rollouts.stop_primary_and_successor, (1, 2, 2), 15),
-        (Rollouts.stop_replica_then_primary, (1, 2, 2), 200),
-        (Rollouts.stop_both_copies, (1, 1, 3), 200),
+        (Rollouts.stop_primary_and_successor, 15),
+        (Rollouts.stop_replica_then_primary, 200),
+        (Rollouts.cut_off_invited_successor, 1),
     ],
 )
-def test_a_primary_that_stops_answers_the_writes_that_wait_for_a_lost_replica(
-    routine, shape, delay_ms
-) -> None:
-    routine(Rollouts(1, shape, durability="quorum"), delay_ms)
+def test_a_handover_answers_the_writes_that_wait_for_a_lost_replica(routine, delay_ms, write_quorum) -> None:
+    routine(Rollouts(1, (1, 1 + write_quorum, 2), durability="quorum", write_quorum=write_quorum), delay_ms)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("write_quorum", [1, 2])
+@pytest.mark.parametrize("keeps_votes", [False, True])
+def test_a_shard_that_stops_answers_the_writes_that_have_run(keeps_votes, write_quorum) -> None:
+    rollouts = Rollouts(1, (1, 2, 2), durability="quorum", write_quorum=write_quorum, keeps_votes=keeps_votes)
+    rollouts.stop_all_copies(200)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("delay_ms", [0, 3, 12])
+def test_the_mode_may_become_quorum_during_a_handover(delay_ms) -> None:
+    Rollouts(1, (1, 2, 2)).switch_to_quorum_in_handover(delay_ms)
+
+
+@pytest.mark.extended
+def test_a_primary_hands_over_if_its_disk_fails_as_it_stops() -> None:
+    Rollouts(1, (1, 2, 2)).stop_primary_whose_disk_fails()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", seeds(2))
 def test_a_replica_may_be_lost_at_any_moment_of_a_handover_with_quorum(seed) -> None:
+    copies = 1 + seed % 2
+    start = partial(Rollouts, seed, (1, 1 + copies, 2), durability="quorum", write_quorum=copies)
     for delay_ms in range(seed % 4, 60, 4):
-        Rollouts(seed, (1, 2, 2), durability="quorum").stop_primary_and_bystander(delay_ms)
+        start().stop_primary_and_bystander(delay_ms)
     for delay_ms in (0, 10, 100, 450, 550, 650):
-        Rollouts(seed, (1, 2, 2), durability="quorum").stop_replica_then_primary(delay_ms)
+        start().stop_replica_then_primary(delay_ms)
 
 
 def test_a_whole_cluster_stops_quickly_if_the_voters_exit_during_a_handover() -> None:
