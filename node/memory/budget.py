@@ -303,12 +303,18 @@ class Budget:
         """The limit of all of Lua."""
         return max(self.share_bytes // 2, usage.scripts + max(0, self._mark_bytes - usage.total))
 
-    def after_script(self, usage: Usage, stored_bytes: int, stream_bytes: int) -> Usage:
-        """The usage once the local replicas have applied a script's additions to the heap and the stream."""
+    def after_script(self, usage: Usage, stored_bytes: int, stream_bytes: int, given_bytes: int = 0) -> Usage:
+        """The usage once the local replicas have applied a script's writes.
+
+        Args:
+            stored_bytes, stream_bytes: what it has added to the heap and to the stream.
+            given_bytes: the arguments of its next command, which each local copy may add to its backlog.
+        """
         # A replica holds an open transaction twice: as queued commands, and as bytes for its own backlog.
         unread_bytes = min(stream_bytes, usage.replication)
         copied_bytes = self.local_replica_count * (stored_bytes + 2 * unread_bytes)
-        return usage._replace(outside=usage.outside + copied_bytes)
+        coming_bytes = (1 + self.local_replica_count) * given_bytes
+        return usage._replace(outside=usage.outside + copied_bytes + coming_bytes)
 
     def resident_bytes_max(self, usage: Usage) -> int:
         """The resident size at which a long command that still grows is stopped: halfway into the reserve."""

@@ -22,6 +22,7 @@ from node.config.siblings import Siblings
 from node.engine.data.accounts import trim_malloc
 from node.engine.memory.resident import limit_resident, review_scripts_with
 from node.engine.requests.queries import QUERIES
+from node.engine.scripts.lua_redis import note_lua_size
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.memory.budget import Budget, Limits, Step, Usage
@@ -382,16 +383,17 @@ class MemoryKeeper:
             QUERIES.limit_bytes = self.budget.query_bytes(self._measure())
             self._engine.event_counts["memory_limit_queries_refused"] += wanted_bytes > QUERIES.limit_bytes
 
-    def _review_script(self, stored_bytes: int, stream_bytes: int) -> None:
+    def _review_script(self, stored_bytes: int, stream_bytes: int, given_bytes: int) -> None:
         """Recomputes the limits of a running script. No step may free memory in the middle of it."""
         if (budget := self.budget) is not None:
-            usage = budget.after_script(self._measure(), stored_bytes, stream_bytes)
+            usage = budget.after_script(self._measure(), stored_bytes, stream_bytes, given_bytes)
             evictor = self._engine.evictor
             evictor.set_ceiling(evictor.ceiling_bytes, budget.heap_room_bytes(usage))
             self._limit_scripts(budget.script_bytes(usage))
 
     def _limit_scripts(self, size_bytes: int) -> None:
         self._scripts.memory_limit_bytes = min(size_bytes, self._config.integer("script-memory-limit"))
+        note_lua_size(self._scripts.used_bytes)
 
     def _apply(self, limits: Limits, usage: Usage) -> None:
         self._pump.set_budget(limits.request, limits.growth_step)

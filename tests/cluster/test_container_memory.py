@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import time
 from contextlib import suppress
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -203,6 +204,10 @@ def test_the_kernel_kills_no_node_whose_data_does_not_fit(drop_in):
             assert "does not fit into the container" in done.stderr
 
 
+PARTS_THAT_FIT_ALONE = (
+    "local all = {} for at = 1, ARGV[1] * 0.46 do all[at] = string.rep('x', 1e6) .. at end",
+    "redis.call('SETRANGE', KEYS[1], ARGV[1] * 1.4e5, 'x')",
+)
 GREEDY_SCRIPTS = [
     "return #string.rep('x', ARGV[1] * 1e6)",
     "local all = {} for at = 1, ARGV[1] * 1e3 do all[at] = string.rep('x', 1e3) .. at end",
@@ -215,6 +220,9 @@ GREEDY_SCRIPTS = [
     "for at = 1, ARGV[1] do redis.call('SETRANGE', at, 1e6, 'x') end",
     "redis.call('SET', KEYS[1], 1) redis.call('SETRANGE', KEYS[1], ARGV[1] * 4e5, 'x')",
     "local one = string.rep('x', 1e6) for at = 1, ARGV[1] do redis.call('SET', KEYS[1], one) end",
+    "redis.call('SET', KEYS[1], string.rep('x', ARGV[1] * 1e5))",
+    "redis.call('SET', KEYS[1], string.rep('x', ARGV[1] * 1.4e5))",
+    *map(" ".join, permutations(PARTS_THAT_FIT_ALONE)),
 ]
 
 

@@ -2,7 +2,7 @@
 
 Commands such as SORT and ZUNION build temporary results that are not accounted anywhere. The checks of node/memory/ are too
 infrequent for them, so the supervisor of long commands calls this module at its checkpoints.
-No check runs during a script either, so a script that writes much asks for one here.
+No check runs during a script either, so a script that grows asks for one here.
 """
 
 from libc.stdint cimport int64_t
@@ -27,10 +27,10 @@ def review_scripts_with(reviewer):
     script_reviewer = reviewer
 
 
-def review_script(int64_t stored_bytes, int64_t stream_bytes):
-    """Has the limits computed again for a running script, which has added this much to the heap and to the stream."""
+def review_script(int64_t stored_bytes, int64_t stream_bytes, int64_t given_bytes):
+    """Has the limits computed again for a running script. The arguments are those of `Budget.after_script`."""
     if script_reviewer is not None:
-        script_reviewer(stored_bytes, stream_bytes)
+        script_reviewer(stored_bytes, stream_bytes, given_bytes)
 
 
 def limit_resident(int statm_fd, int64_t limit_bytes):

@@ -35,44 +35,20 @@ from node.engine.requests.routers cimport is_router
 from node.engine.requests.leases cimport with_lease
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
 
-from node.engine.memory.resident import review_script
 from node.engine.structures.whole_databases import home_of
 
 cdef enum:
     NOBODY = -1  # the id of a session without a client
     KEPT_BYTES = 65536  # a reply buffer up to this size is kept for the next caller
-    REVIEW_STEP_BYTES = 1 << 20  # of a script's growth in the heap and in the stream
 
 cdef bytes ONE_SHARD_ONLY = b"ERR '%b' in a script would reach one shard only: send it to the router on its own"
 cdef bytes OTHER_WAYS = b", match a hash tag of the script's keys, or use a whole database (spread-databases)"
-
-# One script runs at a time.
-cdef int64_t first_held_bytes = 0  # of the heap, at its first write
-cdef int64_t first_offset = 0
-cdef int64_t reviewed_bytes = 0  # the heap plus the stream, when its limits were last computed
 
 
 cdef int64_t reader_int64(Span digits) noexcept nogil:
     cdef int64_t value = 0
     span_to_int64(digits, &value)
     return value
-
-
-# Lua, the heap and the backlog may each take the free memory until the next check, and one script can fill all three.
-cdef int _mind_growth(Frame frame) except -1:
-    global first_held_bytes, first_offset, reviewed_bytes
-    cdef int64_t held_bytes = <int64_t> frame.session.keyspace.store.heap.held_bytes
-    cdef int64_t offset = <int64_t> frame.session.engine.effects.offset
-    cdef int64_t total_bytes = held_bytes + offset
-
-    if not frame.wrote:
-        first_held_bytes = held_bytes
-        first_offset = offset
-        reviewed_bytes = total_bytes
-    elif total_bytes - reviewed_bytes >= REVIEW_STEP_BYTES:
-        reviewed_bytes = total_bytes
-        review_script(max(held_bytes - first_held_bytes, 0), offset - first_offset)
-    return 0
 
 
 # A script that has written runs to its end. So its first write also answers for the other keys that it has declared.
@@ -277,8 +253,6 @@ cdef class Frame:
         if refusal is not None:
             return refusal
         if flags & FLAG_WRITE:
-            if engine.evictor.held_bytes_max:
-                _mind_growth(self)
             self.wrote = True
         return None
 

@@ -9,7 +9,7 @@ import logging
 
 from cpython.object cimport PyObject
 from libc.math cimport isnan, signbit
-from libc.stdint cimport uint8_t
+from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcpy, strlen
 
 from node.engine.memory.buf cimport buf_reserve
@@ -42,6 +42,7 @@ from node.engine.scripts.lua_struct cimport open_struct
 from node.engine.scripts.lua_tables cimport open_tables
 from node.engine.scripts.lua_text cimport set_function, text_begin, text_put, text_put_byte
 
+from node.engine.memory.resident import review_script
 from node.engine.redis_version import REDIS_VERSION
 from node.engine.requests.authorization import may_run
 
@@ -52,8 +53,15 @@ cdef enum:
     LOG_LEVEL_MAX = 3
     NO_SUCH_COMMAND = 2
     WRONG_ARITY = 3
+    REVIEW_STEP_BYTES = 1 << 20  # a script that grows by this much has its limits computed again
 
 cdef const char *BROKE = b"Python has raised"  # a sentinel, compared by address
+
+# One script runs at a time.
+cdef int64_t first_held_bytes = 0  # of the heap, before its first write
+cdef int64_t first_offset = 0
+cdef int64_t reviewed_bytes = 0  # the heap plus the stream, when its limits were last computed
+cdef size_t reviewed_lua_bytes = 0
 
 cdef LuaApi lua
 lua_load(&lua)
@@ -61,6 +69,7 @@ lua_load(&lua)
 # Casts for calling Python-using helpers from a function that Lua calls. -1 means that a Python exception is pending. `run` raises
 # it after the pcall has returned, and no Python object may be touched until then.
 ctypedef int (*perform_fn)(Job *, int) noexcept
+ctypedef int (*command_fn)(Machine *, int) noexcept
 ctypedef int (*digest_fn)(Span, char *) noexcept
 ctypedef int (*register_fn)(Job *, const Span *, const char **) noexcept
 ctypedef Py_ssize_t (*format_fn)(double, uint8_t *) noexcept
@@ -120,7 +129,7 @@ cdef int _command(lua_State *L, bint raises) noexcept:
     if wrong != NULL:
         lua_push_error(L, wrong, <Py_ssize_t> strlen(wrong))
         return lua.error(L) if raises else 1
-    if (<perform_fn> _perform)(job, argc) == -1:
+    if (<command_fn> _perform)(machine, argc) == -1:
         return machine_break(machine, L)
     if job.reader.at[0] == 45:  # '-'
         lua_push_reply(machine, L, &job.reader)
@@ -339,10 +348,59 @@ cdef int _make_room(Job *job, int argc) except -1:
     return buf_reserve(&job.digits, argc * DOUBLE_TEXT_BYTES)
 
 
-cdef int _perform(Job *job, int argc) except -1:
+cdef int _perform(Machine *machine, int argc) except -1:
+    cdef Job *job = <Job *> machine.owner
     cdef Frame frame = <Frame> job.frame
-    frame.run(<Span *> job.called.data, argc)
+    if frame.session.engine.evictor.held_bytes_max and not frame.read_only:
+        _run_within_budget(frame, <Span *> job.called.data, argc, machine.used_bytes)
+    else:
+        frame.run(<Span *> job.called.data, argc)
     return frame.read(&job.reader)
+
+
+# Lua, the heap and the backlog may each take the free memory until the next check, and one script can fill all three.
+# So a command must know what Lua has taken before it, and Lua must know what the command has taken.
+cdef int _run_within_budget(Frame frame, Span *argv, int argc, size_t lua_bytes) except -1:
+    global first_held_bytes, first_offset, reviewed_bytes
+    cdef int64_t given_bytes = 0
+    cdef int index
+    if not frame.wrote:
+        first_held_bytes = _held_bytes(frame)
+        first_offset = _offset(frame)
+        reviewed_bytes = first_held_bytes + first_offset
+
+    for index in range(argc):
+        given_bytes += argv[index].len_bytes
+    if given_bytes >= REVIEW_STEP_BYTES or lua_bytes >= reviewed_lua_bytes + REVIEW_STEP_BYTES:
+        _review(frame, given_bytes)
+
+    frame.run(argv, argc)
+
+    if given_bytes >= REVIEW_STEP_BYTES or _held_bytes(frame) + _offset(frame) - reviewed_bytes >= REVIEW_STEP_BYTES:
+        _review(frame, 0)
+    return 0
+
+
+cdef inline int64_t _held_bytes(Frame frame) noexcept:
+    return <int64_t> frame.session.keyspace.store.heap.held_bytes
+
+
+cdef inline int64_t _offset(Frame frame) noexcept:
+    return <int64_t> frame.session.engine.effects.offset
+
+
+cdef int _review(Frame frame, int64_t given_bytes) except -1:
+    global reviewed_bytes
+    cdef int64_t held_bytes = _held_bytes(frame), offset = _offset(frame)
+    reviewed_bytes = held_bytes + offset
+    review_script(max(held_bytes - first_held_bytes, 0), offset - first_offset, given_bytes)
+    return 0
+
+
+def note_lua_size(size_t used_bytes):
+    """Says how much Lua held when the memory limits were computed."""
+    global reviewed_lua_bytes
+    reviewed_lua_bytes = used_bytes
 
 
 cdef int _permission(Job *job, int argc) except -1:

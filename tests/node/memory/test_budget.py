@@ -73,6 +73,7 @@ def test_a_write_leaves_room_for_its_copies_in_the_same_container():
     budget.local_replica_count = 1
     assert budget.heap_room_bytes(usage) == whole_bytes // 2
     assert budget.after_script(usage, 10 * MB, 4 * MB).outside == 18 * MB
+    assert budget.after_script(usage, 0, 0, 5 * MB).outside == 10 * MB
 
 
 def test_queries_give_way_before_keys():
