@@ -32,7 +32,6 @@ SPREADS_MS: Final = (0, 5, 400, 1_500)  # between the first signal and the last
 STOP_MS: Final = 4_000  # enough for a primary whose successor stops too; no roll call may time out
 AWAY_MS: Final = 2_500  # outlasts every lease
 WRITE_GAP_MS: Final = 900  # less than a lease: no routine may wait for one to expire
-OVERDUE_MS: Final = 500  # write-quorum-timeout-ms, for which writes wait for a copy that has stopped
 RETURN_MS: Final = 15_000
 POLL_INTERVAL_MS: Final = 20
 
@@ -44,6 +43,7 @@ class Rollouts:
         shape: as in SHAPES; None lets the seed choose.
         durability: the value of `write-durability`.
         write_quorum: the parameter. With 1, a copy that is left alone may acknowledge writes.
+        overdue_ms: `write-quorum-timeout-ms`, for which writes wait for a copy that has stopped.
         keeps_votes: members stop without a roll call, which is a bug unless they all stop.
     """
 
@@ -54,11 +54,13 @@ class Rollouts:
         *,
         durability: str = "async",
         write_quorum: int = 1,
+        overdue_ms: int = 500,
         keeps_votes: bool = False,
     ) -> None:
         self.events = Events(f"rollouts {seed}")
         self._rng = rng = self.events.rng("routines")
         self._keeps_votes = keeps_votes
+        self._overdue_ms = overdue_ms
 
         shards, replicas, routers = shape or rng.choice(SHAPES)
         nodes = shards * (1 + replicas)
@@ -72,7 +74,7 @@ class Rollouts:
             voters=1,
             routers=routers,
             durability=durability,
-            settings=(f"write-quorum={write_quorum}",),
+            settings=(f"write-quorum={write_quorum}", f"write-quorum-timeout-ms={overdue_ms}"),
             checked_as="async",
         )
 
@@ -145,6 +147,35 @@ class Rollouts:
 
         if not gate.settled:
             raise Violation("routine: the primary has exited with writes that have run and have no reply")
+
+    def stop_copies_in_turn(self, primary_turn: int, gap_ms: int) -> None:
+        """The first shard's copies stop `gap_ms` apart. None may exit with a write unanswered."""
+        self._start_clients()
+        primary, *copies = self._first_shard()
+        copies.insert(primary_turn, primary)
+        engines = [each.node.engine for each in copies]
+
+        for turn, each in enumerate(copies):
+            each.later(turn * gap_ms, partial(self._terminate, each))
+        self._wait("the exits", lambda: not any(each.alive for each in copies), STOP_MS)
+
+        inherited_offset = 0  # a successor counts these writes as uncommitted, but owes no reply for them
+        for engine in engines:
+            is_owing = engine.gate.written > max(engine.gate.copied, inherited_offset)
+            if is_owing or self.cluster.unknown_replies:
+                raise Violation("routine: a primary has exited with writes that have run and have no reply")
+            inherited_offset = max(inherited_offset, engine.effects.offset)
+
+    def cut_off_bystander(self) -> None:
+        """A replica loses its link to the primary, and another one gets CLUSTER FAILOVER."""
+        self._start_clients()
+        primary, successor, bystander, *_ = self._first_shard()
+
+        self._network.part([primary.machine.number], [bystander.machine.number])
+        self._invite(primary, successor)
+
+        self._wait("the handover", lambda: bool(successor.leadership), self._overdue_ms + WRITE_GAP_MS)
+        self._check_clients()
 
     def _stop_until_nominated(self, primary: Process, replicas: list[Process]) -> Process:
         """Signals the primary, and returns the successor as soon as it is chosen."""
@@ -240,7 +271,7 @@ class Rollouts:
         self._check_clients()
 
     def _start_clients(self) -> None:
-        gap_ms = WRITE_GAP_MS + (0 if self.cluster.durability == "async" else OVERDUE_MS)
+        gap_ms = WRITE_GAP_MS + (0 if self.cluster.durability == "async" else self._overdue_ms)
         clients = {"count": 3, "rest_ms": [10, 30], "write_gap_ms_max": gap_ms}
         if self.cluster.durability != "async":
             clients["patience_ms"] = [RETURN_MS, RETURN_MS]  # or they would leave before a late UNKNOWN

@@ -19,7 +19,8 @@ transaction.
 While a replica that `write-quorum` requires is away, as in a restart, a write could not be confirmed, and a
 pop would lose its job. So writes wait before they run, and held replies stay held, until the replica is back
 or `absent_copy_ms` have passed. A replica that stops by plan first confirms all that has run. New writes
-then wait in the same way, until it is back or out of the set.
+then wait in the same way, until it is back or out of the set. A successor cannot know who has stopped, so it
+waits like that for each member of the set that it inherits.
 """
 
 from __future__ import annotations
@@ -43,6 +44,8 @@ ASYNC_BOUND_MS = 1000  # a replica may reconnect within this time and stay in th
 TICKS_PER_BOUND = 5
 VOTES_MS = 1000  # the time to decide a new set on a busy machine
 ABANDONED_MS = 500  # after a shorter wait, as in a planned failover, no client has closed for a timeout
+# A replica that `write-quorum` can spare makes writes wait in every rolling restart, until it is voted out.
+SPARE_ABANDONED_MS = 3000
 
 
 class Durability:
@@ -73,7 +76,8 @@ class Durability:
         self.awaits_catch_up = False
         self.on_long_wait: Callable[[str], None] = lambda _: None
         self._absent_since_ms: int | None = None  # None unless a required replica is away, or catches up
-        self._stopped: set[str] = set()  # the members of the set that have stopped by plan
+        self._stopped: set[str] = set()  # the members of the set that have stopped by plan, or may have
+        self._abandoned_ms = ABANDONED_MS  # for the present wait
         self._holds_writes = False
         self._told_refusal: bytes | None = None  # the one that clients get
         self._stricter_from = 0  # while a stricter mode is not decided yet: the offset at which it was set
@@ -188,6 +192,7 @@ class Durability:
         self._in_sync = InSync(self._member_id, deposed=deposed, began_offset=self._engine.effects.offset)
         self._progress_ms = now_ms
         self._stricter_from = self._engine.effects.offset
+        self._stopped = set() if deposed else set(shard.in_sync) - {self._member_id}
         if self._engine.gate.closed:
             self._engine.gate.close(self._engine.effects.offset)  # nothing is committed yet in a new epoch
         self._take_over(shard, now_ms)
@@ -305,6 +310,7 @@ class Durability:
         elif is_missed and self.write_refusal is None:
             self._absent_since_ms = now_ms
             self._hold_writes(True)
+        self._abandoned_ms = SPARE_ABANDONED_MS if can_confirm and are_enough else ABANDONED_MS
 
     def _hold_writes(self, holds: bool) -> None:
         if holds == self._holds_writes:
@@ -313,7 +319,7 @@ class Durability:
         assert self._absent_since_ms is not None
         if holds:
             log.info("writes wait for a replica of the in-sync set")
-        elif self._clock_ms() - self._absent_since_ms >= ABANDONED_MS:
+        elif self._clock_ms() - self._absent_since_ms >= self._abandoned_ms:
             self.on_long_wait("it has left while its write waited for a replica")
         self._holds_writes = holds
         self._throttling.await_copy(holds)

@@ -261,7 +261,9 @@ class PlannedFailover:
         await self._hold_clients()
         node.replication.feeder.seal()
         await self._catch_up()
-        await node.background_jobs.within(STEP_MS, self._until_confirmed())
+        is_confirmed = await node.background_jobs.within(STEP_MS, self._until_confirmed())
+        if not is_confirmed and node.service.can_propose:  # write-quorum-timeout-ms may exceed STEP_MS
+            raise SetOutdated
         await node.background_jobs.within(LOG_MS, self._until_recorded())
         self._drained_ms = node.service.now_ms()
         node.service.release_lease()

@@ -315,3 +315,30 @@ def test_writes_at_the_memcached_port_run_once(cluster: LocalCluster) -> None:
             shard_events.hand_over(cluster, "f")
             shard_events.move_slot(cluster, "f", beside)
     assert raw(cluster.memcached_port, "incr f 0") == [str(writer.count)]
+
+
+@pytest.mark.failure_detection
+def test_writes_run_while_a_spare_replica_leaves_the_in_sync_set(tmp_path: Path) -> None:
+    def push(_number: int) -> None:
+        with connect(primary) as sock:
+            sock.sendall(b"RPUSH pushed %d\r\n" % next(numbers))
+        time.sleep(0.01)
+
+    def count_in_sync() -> int:
+        return str(group.info(primary)["grapevine_in_sync"]).count(",") + 1
+
+    numbers = count()
+    with running_group(tmp_path, "--set", "write-durability=quorum", replicas=2) as group:
+        primary = wait_until(lambda: primary_of(group), "the group is whole")
+        replica = next(port for port in group.nodes if port != primary)
+        key = identify(int(group.info(replica)["process_id"]))
+        assert key is not None
+
+        with Writer(push):
+            assert send_signal(key, signal.SIGTERM)
+            wait_until(lambda: count_in_sync() == 2, "the replica has left the set")
+
+        sent_count = next(numbers)
+        with group.client(primary) as client:
+            assert client.ping()
+            assert client.llen("pushed") == sent_count

@@ -53,6 +53,21 @@ def test_a_shard_that_stops_answers_the_writes_that_have_run(keeps_votes, write_
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("write_quorum", [1, 2])
+@pytest.mark.parametrize("keeps_votes", [False, True])
+@pytest.mark.parametrize("primary_turn", [0, 1, 2])
+def test_the_copies_may_stop_in_any_order(primary_turn, keeps_votes, write_quorum) -> None:
+    rollouts = Rollouts(1, (1, 2, 2), durability="quorum", write_quorum=write_quorum, keeps_votes=keeps_votes)
+    rollouts.stop_copies_in_turn(primary_turn, 200)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("overdue_ms", [500, 8_000])
+def test_a_handover_waits_until_a_silent_replica_is_out_of_the_set(overdue_ms) -> None:
+    Rollouts(1, (1, 2, 2), durability="quorum", write_quorum=2, overdue_ms=overdue_ms).cut_off_bystander()
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("delay_ms", [0, 3, 12])
 def test_the_mode_may_become_quorum_during_a_handover(delay_ms) -> None:
     Rollouts(1, (1, 2, 2)).switch_to_quorum_in_handover(delay_ms)
