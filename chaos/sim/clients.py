@@ -293,7 +293,8 @@ class SteadyWriter(Client):
         self._turn = 0
 
     def _anybody(self) -> Address:
-        addresses = self._cluster.client_addresses()
+        """A wait at a paused replica would look like a gap, while the primary serves."""
+        addresses = self._cluster.client_addresses(with_paused=False) or self._cluster.client_addresses()
         self._turn += 1
         return addresses[self._turn % len(addresses)]
 

@@ -578,12 +578,12 @@ class Cluster:
         for client in self._clients:
             client.stop()
 
-    def client_addresses(self) -> tuple[Address, ...]:
+    def client_addresses(self, *, with_paused: bool = True) -> tuple[Address, ...]:
         """The client address of each node's machine."""
         return tuple(
             (f"10.0.{self.subnet}.{machine.number + 1}", 7000 + machine.formats)
             for machine in self.machines
-            if machine.kind == "node"
+            if machine.kind == "node" and (with_paused or not machine.paused)
         )
 
     def life_at(self, address: Address) -> str:
