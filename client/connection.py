@@ -12,6 +12,7 @@ way that nobody waits for, so the connection is closed then: replies never shift
 """
 
 import enum
+import math
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -38,6 +39,7 @@ from gossip.slots import SLOT_COUNT, slot_of
 TIMEOUT_MS: Final = 5_000  # default for connecting, and for each reply
 RECEIVE_BYTES: Final = 64 * 1024
 RECEIVE_BYTES_MAX: Final = 1 << 20  # within a long reply
+TURN_BYTES: Final = 1024  # of numbers, these take a quarter of a millisecond to parse
 REDIRECTS_MAX: Final = 5
 NO_CLUSTER: Final = "ERR This instance has cluster support disabled"
 _CLUSTER: Final = re.compile(rb"\*\d+\r\n\$7\r\ncluster\r\n", re.IGNORECASE)
@@ -82,6 +84,8 @@ class Connection:
 
     Attributes:
         on_received: called with the size of each piece of a reply. If it raises, the connection is closed.
+        turns: shared by connections that parse their replies in small pieces, one at a time, because the
+            process serves clients too. None: a reply is parsed at once.
     """
 
     def __init__(self, stream: Stream, address: Address, timeout_ms: float = TIMEOUT_MS) -> None:
@@ -91,6 +95,7 @@ class Connection:
         self._parser = ReplyParser()
         self.usable = True
         self.on_received: Callable[[int], object] | None = None
+        self.turns: trio.Lock | None = None
 
     @classmethod
     async def open(cls, address: Address, timeout_ms: float = TIMEOUT_MS) -> Self:
@@ -178,7 +183,7 @@ class Connection:
         replies: list[Reply] = []
         wanted_bytes = RECEIVE_BYTES
         try:
-            with trio.fail_after(timeout_ms / 1000):
+            with trio.fail_after(timeout_ms / 1000) as limit:
                 await self._stream.send_all(b"".join(commands))
                 while len(replies) < len(commands):
                     data = await self._stream.receive_some(wanted_bytes)
@@ -189,7 +194,10 @@ class Connection:
                         wanted_bytes = min(4 * wanted_bytes, RECEIVE_BYTES_MAX)
                     if self.on_received is not None:
                         self.on_received(len(data))
-                    replies += self._parser.feed(data)
+                    if self.turns is None:
+                        replies += self._parser.feed(data)
+                    else:
+                        replies += await self._parse_in_turns(bytes(data), self.turns, limit)
             whole = len(replies) == len(commands)
         except trio.TooSlowError:
             text = f"{self.address} did not answer within {timeout_ms:.0f} ms"
@@ -206,6 +214,19 @@ class Connection:
                 self.abandon()
         if not whole:
             raise ConnectionLost(f"{self.address} sent more replies than were asked for")
+        return replies
+
+    async def _parse_in_turns(self, data: bytes, turns: trio.Lock, limit: trio.CancelScope) -> list[Reply]:
+        """The wait for a turn is not the server's fault, so it does not count against the time `limit`."""
+        left_s = limit.deadline - trio.current_time()
+        limit.deadline = math.inf
+
+        replies: list[Reply] = []
+        for at in range(0, len(data), TURN_BYTES):
+            async with turns:
+                replies += self._parser.feed(data[at : at + TURN_BYTES])
+
+        limit.deadline = trio.current_time() + left_s
         return replies
 
     @property

@@ -29,13 +29,14 @@ from console.key_changes import plan_change
 from console.key_deletion import plan_deletion
 from console.key_search import search_keys
 from console.key_viewer import view_key
-from console.members import Sample, between, denied_commands, refusals_of, sample_of
+from console.members import Sample, between, denied_commands, refusals_of, samples_of
 from console.namespaces import list_namespaces, plan_namespace
 from console.page_state import build_state
 from console.sessions import LoginSession
 from console.survey import Survey, survey
 from console.users import list_users
 from node.command_table import CommandSpec
+from node.monitoring.slices import run_in_slices
 from node.recorders.audit_log import UNCONFIRMED, AuditLog, result_of
 
 log = logging.getLogger("grapevine.console")
@@ -124,7 +125,7 @@ class ClusterPages:
         began_s, refused = trio.current_time(), False
         try:
             found = await self._cluster.observe()
-            self._history.record(found, time.time())
+            await run_in_slices(self._history.record(found, time.time()))
             views = [each for each in found.values() if isinstance(each, NodeView)]
             self._history_trouble = "" if views else str(next(iter(found.values()), ""))
             if any(any(refusals_of(each)) for each in views):
@@ -152,10 +153,11 @@ class ClusterPages:
                 if len(reasons) == len(found):
                     locked = any("NOAUTH" in each or "WRONGPASS" in each for each in reasons)
                     raise HttpRefusal(401 if locked else 502, "; ".join(reasons))
-                samples = {
-                    str(at): sample_of(each) for at, each in found.items() if isinstance(each, NodeView)
+                views = [each for each in found.values() if isinstance(each, NodeView)]
+                samples = await run_in_slices(samples_of(views))
+                rates = {
+                    str(at): between(cached.samples.get(each.run_id), each) for at, each in samples.items()
                 }
-                rates = {at: between(cached.samples.get(each.run_id), each) for at, each in samples.items()}
                 # Many shards times many namespaces take long, and a router must go on voting and forwarding.
                 state = await trio.to_thread.run_sync(build_state, found, rates)
                 cached.state = state | {"denied": await denied_commands(found)}

@@ -20,8 +20,9 @@ from console.members import (
     failovers_of,
     hit_ratio,
     percentile,
-    sample_of,
+    samples_of,
 )
+from node.engine.requests.steps import Steps
 
 KEPT_S: Final = 6 * 3_600
 INTERVAL_S: Final = 10
@@ -69,14 +70,16 @@ class History:
         self._shares: list[int] = []
         self._slots_move = False
 
-    def record(self, members: Views, unix_s: float) -> None:
+    def record(self, members: Views, unix_s: float) -> Steps[None]:
         """Adds one poll. If no member answered, the charts get a gap."""
         self.interval_s = INTERVAL_S * max(1, math.ceil(len(members) / MEMBERS_PER_INTERVAL))
         nodes = [each for each in members.values() if isinstance(each, NodeView) and each.role != "router"]
-        samples = {each.address: sample_of(each) for each in nodes}
+        samples = yield from samples_of(nodes)
         rated = [(each, between(self._samples.get(samples[each.address].run_id), samples[each.address]))
                  for each in nodes]  # fmt: skip
         self._samples = {each.run_id: each for each in samples.values()}
+
+        yield
         numbers = {row.address: row.shard for row in build_rows(members)}
         shards: defaultdict[str, list[tuple[NodeView, SampleRates]]] = defaultdict(list)
         names = {}
@@ -88,12 +91,20 @@ class History:
             if number or not view.cluster:
                 names[shard] = f"shard {number}" if view.cluster else str(view.address)
         self._shard_names = names or self._shard_names
+
+        yield
         routed = sum(
             client_count(v) for v in members.values() if isinstance(v, NodeView) and v.role == "router"
         )
-        figures = {shard: _figures(shards[shard]) for shard in names}
+        figures = {}
+        for shard in names:
+            yield
+            figures[shard] = _figures(shards[shard])
+        yield
         if rated:
             figures[CLUSTER] = _figures(rated, routed)
+
+        yield
         self._points.append(Point(unix_s, figures))
         while self._points[0].unix_s < unix_s - KEPT_S:
             self._points.popleft()

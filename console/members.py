@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
 from typing import Final
+
+import trio
 
 from client.call import connect
 from client.connection import NoAnswer
@@ -16,6 +17,7 @@ from client.inspection.node_view import POLLING, QUESTIONS, NodeView, Views, obs
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, parse_info
 from node.commands import all_commands
+from node.engine.requests.steps import Steps
 from router.commands import has_keys
 
 PAGE_TIMEOUT_MS: Final = 1_000  # one frozen member delays the page this long
@@ -157,19 +159,29 @@ async def observe_cluster(seeds: Sequence[Address]) -> dict[Address, NodeView | 
 
 
 async def observe_members(addresses: Iterable[Address]) -> dict[Address, NodeView | str]:
-    """Polls exactly these members. `sample_of`, `slow_log_of` and `failovers_of` read the views."""
-    return await observe_all(addresses, PAGE_TIMEOUT_MS, PAGE_COMMANDS)
+    """Polls exactly these members. `samples_of`, `slow_log_of` and `failovers_of` read the views."""
+    return await observe_all(addresses, PAGE_TIMEOUT_MS, PAGE_COMMANDS, turns=trio.Lock())
 
 
-def sample_of(view: NodeView) -> Sample:
-    """A member's counters. Latencies are empty if the user may not read them."""
+def samples_of(views: Iterable[NodeView]) -> Steps[dict[Address, Sample]]:
+    """The members' counters. Latencies are empty if the user may not read them."""
+    samples = {}
+    for view in views:
+        samples[view.address] = yield from _sample_of(view)
+    return samples
+
+
+def _sample_of(view: NodeView) -> Steps[Sample]:
     histogram, _, _ = view.extra
+    yield
+    reads = read_histogram(histogram, writes=False)
+    yield
     return Sample(
         run_id=view.info.get("run_id", ""),
         at_s=view.number("server_time_usec") / 1e6,
         hits=view.number("keyspace_hits"),
         misses=view.number("keyspace_misses"),
-        reads=read_histogram(histogram, writes=False),
+        reads=reads,
         writes=read_histogram(histogram, writes=True),
         replica=view.role == "replica",
         evictions=view.number("evicted_keys"),
@@ -197,7 +209,6 @@ def failovers_of(view: NodeView) -> list[ElectionReport]:
     return parse_accounts(view.address, reply)
 
 
-@cache
 def _about_keys(writes: bool) -> frozenset[bytes]:
     """The names of data commands. Counting only these excludes the console's own polling."""
     rows = [sub for spec in all_commands() for sub in (spec.subcommands or (spec,))]
@@ -210,6 +221,9 @@ def _about_keys(writes: bool) -> frozenset[bytes]:
     )
 
 
+_DATA_COMMANDS: Final = {writes: _about_keys(writes) for writes in (False, True)}
+
+
 def read_histogram(reply: Reply, *, writes: bool) -> dict[int, int]:
     """Sums LATENCY HISTOGRAM over data commands, and converts cumulative counts to counts per bucket.
 
@@ -220,7 +234,11 @@ def read_histogram(reply: Reply, *, writes: bool) -> dict[int, int]:
     if not isinstance(reply, list):
         return {}
     for name, entry in zip(reply[::2], reply[1::2], strict=False):
-        if name not in _about_keys(writes) or not isinstance(entry, list) or not isinstance(entry[-1], list):
+        if (
+            name not in _DATA_COMMANDS[writes]
+            or not isinstance(entry, list)
+            or not isinstance(entry[-1], list)
+        ):
             continue
         so_far = 0
         for bound, count in zip(entry[-1][::2], entry[-1][1::2], strict=False):

@@ -104,6 +104,7 @@ FREED_PER_STEP: Final = 2_000  # in entries: about 0.7 MB of pages
 DESCRIPTORS_MAX: Final = 1_000_000  # a client can need a connection to each primary
 CUT_OFF_LOOKS: Final = 5  # in a row: a router that has stood still needs a moment to hear the others again
 SPREAD_MAX: Final = 1_024  # a router stores nothing, so it has room to spread any database
+THREAD_SLICE_S: Final = 0.000_2  # for which a thread that computes, as for the console, holds the clients
 
 StartConsole: TypeAlias = Callable[
     [
@@ -584,6 +585,7 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
     except (ConfigError, StartError, StateError) as error:
         return _fail(error)
     gc.freeze()  # each full collection would scan all imported modules, while the clients wait
+    sys.setswitchinterval(THREAD_SLICE_S)
     try:
         if siblings := Siblings.of(router.config):
             KEPT.inherit(siblings.directory, siblings.own_name)

@@ -5,6 +5,7 @@ This module fetches and parses the views. health.py judges them.
 
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Final
@@ -282,18 +283,25 @@ def listed_addresses(info: Mapping[str, str], name: str) -> tuple[Address, ...]:
 
 
 async def observe(
-    address: Address, timeout_ms: float = POLL_TIMEOUT_MS, extra: Commands = (), *, even_loading: bool = False
+    address: Address,
+    timeout_ms: float = POLL_TIMEOUT_MS,
+    extra: Commands = (),
+    *,
+    even_loading: bool = False,
+    turns: trio.Lock | None = None,
 ) -> NodeView:
     """Fetches the view of one member.
 
     Args:
         extra: more commands for the same pipeline. Their replies are in `NodeView.extra`.
         even_loading: a member has a view whatever it loads. Otherwise its own files or a backup are BadView.
+        turns: see `Connection`.
     Raises:
         NoAnswer: the member is unreachable, or slower than `timeout_ms`.
         BadView: the server is neither a cluster member nor a stand-alone node.
     """
     async with connect(address, timeout_ms) as connection:
+        connection.turns = turns
         asked_s = time.time()
         ahead = [POLLING] if extra else []
         questions = [encode_command(*words) for words in (*QUESTIONS, *extra)]
@@ -305,7 +313,10 @@ async def observe(
         ):
             asked = [encode_command("GRAPEVINE", *words) for words in QUESTIONS[1:]]
             replies[1 : len(QUESTIONS)] = await connection.pipeline(asked)
-    view, half_s = read_view(address, replies), (time.time() - asked_s) / 2
+
+    async with turns or nullcontext():
+        view = read_view(address, replies)
+    half_s = (time.time() - asked_s) / 2
     theirs_s = view.number("server_time_usec") / 1e6
     clock = ClockReading(theirs_s - asked_s - half_s, abs(half_s)) if theirs_s else None
     return replace(view, extra=tuple(replies[len(QUESTIONS) :]), clock=clock)
@@ -356,7 +367,10 @@ async def call_as_tool(address: Address, *words: str, timeout_ms: float = TIMEOU
 
 
 async def observe_all(
-    addresses: Iterable[Address], timeout_ms: float = POLL_TIMEOUT_MS, extra: Commands = ()
+    addresses: Iterable[Address],
+    timeout_ms: float = POLL_TIMEOUT_MS,
+    extra: Commands = (),
+    turns: trio.Lock | None = None,
 ) -> dict[Address, NodeView | str]:
     """Runs `observe` on all members concurrently. A member that fails has the reason in place of a view."""
     wanted = list(addresses)
@@ -364,7 +378,7 @@ async def observe_all(
 
     async def ask(address: Address) -> None:
         try:
-            found[address] = await observe(address, timeout_ms, extra)
+            found[address] = await observe(address, timeout_ms, extra, turns=turns)
         except (NoAnswer, BadView) as error:
             found[address] = reason_of(error)
 

@@ -12,6 +12,7 @@ from client.topology import Address
 from console.cluster import REFUSED_PAUSE_S, ClusterPages
 from console.history import CLUSTER, INTERVAL_S, KEPT_S, SHOWN_POINTS_MAX, History
 from console.jobs import Jobs
+from node.engine.requests.steps import at_once
 from tests.support.views import node_views
 
 ADDRESSES = [Address("127.0.0.1", port) for port in range(7000, 7004)]
@@ -39,9 +40,9 @@ def poll(at_s: int, lag_bytes: int = 0, log: tuple = (), views: list[NodeView] =
 
 def test_figures_are_kept_for_the_cluster_and_each_shard() -> None:
     history = History()
-    history.record(poll(10), 10)
-    history.record(poll(20, lag_bytes=300), 20)
-    history.record(dict.fromkeys(ADDRESSES, "refused"), 30)
+    at_once(history.record(poll(10), 10))
+    at_once(history.record(poll(20, lag_bytes=300), 20))
+    at_once(history.record(dict.fromkeys(ADDRESSES, "refused"), 30))
     names = ("requests_s", "p99_us", "hit_ratio", "evictions_s", "clients", "lag_bytes", "account_keys")
     for shard, expected in (
         (CLUSTER, [400, 8, 0.75, 8, 8, 300, 3_000]),
@@ -58,12 +59,12 @@ def test_figures_are_kept_for_the_cluster_and_each_shard() -> None:
 def test_it_is_bounded_and_merged_points_keep_their_peaks() -> None:
     history, last_s = History(), KEPT_S + 1_000
     for at_s in range(0, last_s, 50):
-        history.record(poll(at_s, lag_bytes=900 * (at_s == 5_000)), at_s)
+        at_once(history.record(poll(at_s, lag_bytes=900 * (at_s == 5_000)), at_s))
     found = history.to_json(CLUSTER, 0)
     assert len(found["times"]) <= SHOWN_POINTS_MAX
     assert found["times"][0] >= last_s - KEPT_S
     assert max(found["series"]["lag_bytes"]) == 900
-    history.record(poll(last_s), last_s + 2 * KEPT_S)
+    at_once(history.record(poll(last_s), last_s + 2 * KEPT_S))
     assert len(history.to_json(CLUSTER, 0)["times"]) == 1
 
 
@@ -72,7 +73,7 @@ def test_failovers_and_scaling_are_marked_once() -> None:
     fewer = [replace(view, lines=view.lines[:3]) for view in VIEWS[:3]]
     polls = [VIEWS, VIEWS, node_views(ADDRESSES, 100), node_views(ADDRESSES, 200), fewer, fewer]
     for number, views in enumerate(polls, 1):
-        history.record(poll(10 * number, log=log, views=views), 10 * number)
+        at_once(history.record(poll(10 * number, log=log, views=views), 10 * number))
     assert [tuple(each.values()) for each in history.to_json(CLUSTER, 0)["marks"]] == [
         (15, "failover", "127.0.0.1:7002 became primary"),
         (30, "scaling", "slots began to move"),
