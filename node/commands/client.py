@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from functools import partial
-from io import BytesIO
 from typing import TYPE_CHECKING
 
 from client.resp import as_bytes
@@ -29,12 +28,15 @@ from node.commands.client_filters import (
     state_of,
 )
 from node.commands.help import help_row
+from node.commands.reports import report
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
-from node.engine.memory.checkpoints import is_halted, with_checkpoints
+from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.dialled_host import DIALLED
+from node.engine.requests.replies import encode_text
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
-from node.engine.requests.steps import Steps, in_slices
+from node.engine.requests.steps import Steps
+from node.engine.requests.unfinished_text import UnfinishedText
 from node.engine.sockets.census import memory_of
 from node.engine.structures.whole_databases import database_of
 from node.recorders.closed_clients import relay_field
@@ -98,33 +100,41 @@ def listing(session: Session, args: list[bytes]) -> Reply:
     """CLIENT LIST [filter ...], or CLIENT LIST CLOSED."""
     if len(args) == 3 and args[2].lower() == b"closed":
         return Verbatim(b"txt", process_of(session).meter.closed_clients.lines())
-    return session.reply_in_steps(listing_steps(session, args))
+    return report(session, _listing_reply(session, listing_steps(session, args)))
 
 
-def listing_steps(session: Session, args: list[bytes]) -> Steps[Verbatim]:
-    """The steps of CLIENT LIST [filter ...]. Raises CommandError at once for a wrong filter."""
+def _listing_reply(session: Session, listed: Steps[list[bytes]]) -> Steps[Reply]:
+    return (yield from encode_text((yield from listed), session.resp))
+
+
+def listing_steps(session: Session, args: list[bytes]) -> Steps[list[bytes]]:
+    """The steps that give the text of CLIENT LIST [filter ...], in pieces.
+
+    Raises:
+        CommandError: at once for a wrong filter, or in a step if the clients' memory is used up.
+    """
     options = dict(split_options(args[2:], _INVALID_ID))
     id_words = with_checkpoints(options.pop("id", ()))
     ids = [integer(word, _INVALID_ID) for word in id_words]  # the reply keeps this order
     fits = read_filters(session, options.items())
-    return in_slices(_list_in_steps(session, ids or sorted(process_of(session).pump.sessions), fits))
+    return _list_in_steps(session, ids or sorted(process_of(session).pump.sessions), fits)
 
 
-def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Steps[Verbatim]:
+def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Steps[list[bytes]]:
     """Clients that disconnect before their step are left out."""
     sessions = process_of(session).pump.sessions
     own_line = _line(session, session) if fits(session) else b""  # before it waits for this reply
     is_long = len(ids) > _AT_ONCE_MAX
 
-    text = BytesIO()
-    for other in map(sessions.get, ids):
-        if other is session:
-            text.write(own_line)
-        elif other is not None and fits(other):
-            text.write(_line(other, session))
-        if is_long and not is_halted():  # steps wait for the end of a halt
-            yield
-    return Verbatim(b"txt", text.getvalue())
+    with UnfinishedText(session.engine) as text:
+        for other in map(sessions.get, ids):
+            if other is session:
+                text.add(own_line)
+            elif other is not None and fits(other):
+                text.add(_line(other, session))
+            if is_long:
+                yield
+        return text.pieces()
 
 
 def setname(session: Session, args: list[bytes]) -> Reply:

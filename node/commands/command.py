@@ -128,7 +128,7 @@ def _describe_lazily(spec: CommandSpec) -> Reply:
 
 
 def _document_lazily(spec: CommandSpec) -> Reply:
-    return document(spec, Rows(document, _by_name(spec.subcommands)))
+    return document(spec, lazily=True)
 
 
 def describe(spec: CommandSpec, subcommands: Rows | None = None) -> list[Reply]:
@@ -147,8 +147,8 @@ def describe(spec: CommandSpec, subcommands: Rows | None = None) -> list[Reply]:
     ]
 
 
-def document(spec: CommandSpec, subcommands: Rows | None = None) -> dict[bytes, Reply]:
-    """A row as COMMAND DOCS sends it. `subcommands` puts off the work for those."""
+def document(spec: CommandSpec, *, lazily: bool = False) -> dict[bytes, Reply]:
+    """A row as COMMAND DOCS sends it. `lazily` puts off the work for each argument and subcommand."""
     out: dict[bytes, Reply] = {
         b"summary": spec.summary.encode(),
         b"since": spec.since.encode(),
@@ -161,9 +161,13 @@ def document(spec: CommandSpec, subcommands: Rows | None = None) -> dict[bytes, 
         out[b"deprecated_since"] = spec.deprecated_since.encode()
         out[b"replaced_by"] = spec.replaced_by.encode()
     if spec.arguments:
-        out[b"arguments"] = syntax.describe(syntax.parse(spec.arguments), _key_runs(spec))
-    if spec.subcommands:
-        out[b"subcommands"] = subcommands or {sub.name.encode(): document(sub) for sub in spec.subcommands}
+        tree_of = partial(syntax.describe, key_runs=iter(_key_runs(spec)))
+        arguments = syntax.parse(spec.arguments)
+        out[b"arguments"] = Rows(tree_of, arguments) if lazily else list(map(tree_of, arguments))
+    if spec.subcommands and lazily:
+        out[b"subcommands"] = Rows(_document_lazily, _by_name(spec.subcommands))
+    elif spec.subcommands:
+        out[b"subcommands"] = {sub.name.encode(): document(sub) for sub in spec.subcommands}
     return out
 
 

@@ -10,12 +10,14 @@ from typing import TYPE_CHECKING, Final
 
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown, wrong_subcommand
+from node.commands.reports import report
 from node.context import process_of
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.memory.checkpoints import is_halted, with_checkpoints
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply, SetReply, Status, Verbatim
-from node.monitoring.info import render
+from node.engine.requests.steps import Steps
+from node.monitoring.info import render_in_steps
 from node.network.endpoints import info_for
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
@@ -62,13 +64,17 @@ _DEBUG_HELP: Final = (
 
 
 def info(session: Session, args: list[bytes]) -> Reply:
-    node = process_of(session)
     sections = [shown(word) for word in with_checkpoints(args[1:])] if len(args) > 1 else []
+    return report(session, _info_steps(session, sections))
+
+
+def _info_steps(session: Session, sections: list[str]) -> Steps[Reply]:
+    node = process_of(session)
     # This section is about the client, so it is no part of `everything`.
     if len(sections) == 1 and sections[0].lower() == "permissions":
         text = f"# Permissions\r\ndenied_commands:{','.join(node.users.denied_commands(session.user))}\r\n"
     else:
-        text = render(node, sections)
+        text = yield from render_in_steps(node, sections)
     return Verbatim(b"txt", info_for(session, text.encode("utf-8", "surrogateescape")))
 
 

@@ -23,9 +23,9 @@ Types: string integer double key pattern unix-time; `pattern@1` is a pattern for
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator
 from functools import lru_cache
+from typing import NamedTuple
 
 from node.engine.requests.reply import Reply, Status
 
@@ -42,8 +42,7 @@ class NotationError(ValueError):
     """A row of the command table has invalid notation. This is a bug, never a client's error."""
 
 
-@dataclass(frozen=True, slots=True)
-class Argument:
+class Argument(NamedTuple):
     """One node of an argument tree; `children` only for blocks and choices."""
 
     name: str
@@ -70,15 +69,6 @@ def parse(notation: str) -> tuple[Argument, ...]:
     return found
 
 
-def describe(arguments: tuple[Argument, ...], key_runs: Sequence[int] = ()) -> list[Reply]:
-    """The trees as COMMAND DOCS sends them.
-
-    Args:
-        key_runs: the number of the key spec for each key among the arguments, in order.
-    """
-    return _describe(arguments, iter(key_runs))
-
-
 def _sequence(words: list[str], at: int, whole: str) -> tuple[tuple[Argument, ...], int]:
     found: list[Argument] = []
     while at < len(words) and words[at] not in ("]", ")", "|"):
@@ -93,7 +83,7 @@ def _one(words: list[str], at: int, whole: str) -> tuple[Argument, int]:
         inner, at = _one(words, at + 1, whole)
         if at >= len(words) or words[at] != "]":
             raise NotationError(f"{whole!r}: '[' holds one argument; name a block to group several")
-        argument, at = replace(inner, optional=True), at + 1
+        argument, at = inner._replace(optional=True), at + 1
     elif word.endswith("=") and not word.endswith("=="):
         argument, at = _group(words, at, whole)
     elif _has_type(word):
@@ -105,13 +95,13 @@ def _one(words: list[str], at: int, whole: str) -> tuple[Argument, int]:
         raise NotationError(f"{whole!r}: unexpected {word!r}")
     elif at + 1 < len(words) and (_has_type(words[at + 1]) or words[at + 1].endswith("=")):
         inner, at = _one(words, at + 1, whole)
-        argument = replace(inner, token=word)
+        argument = inner._replace(token=word)
     else:
         argument, at = Argument(word.lower(), "pure-token", token=word), at + 1
     if at < len(words) and words[at] == "...":
-        argument, at = replace(argument, multiple=True), at + 1
+        argument, at = argument._replace(multiple=True), at + 1
     elif at < len(words) and words[at] == "+...":
-        argument, at = replace(argument, multiple=True, multiple_token=True), at + 1
+        argument, at = argument._replace(multiple=True, multiple_token=True), at + 1
     return argument, at
 
 
@@ -147,26 +137,30 @@ def _typed(word: str) -> Argument:
     return Argument(name, kind, key_run=int(run) if run else -1)
 
 
-def _describe(arguments: tuple[Argument, ...], key_runs: Iterator[int]) -> list[Reply]:
-    out: list[Reply] = []
-    for argument in arguments:
-        node: dict[bytes, Reply] = {b"name": argument.name.encode(), b"type": argument.kind.encode()}
-        if argument.kind == "key":
-            node[b"key_spec_index"] = next(key_runs)
-        elif argument.key_run >= 0:
-            node[b"key_spec_index"] = argument.key_run
-        if argument.token:
-            node[b"token"] = argument.token.encode()
-        if argument.optional or argument.multiple:
-            flags: list[Reply] = []
-            if argument.optional:
-                flags.append(Status(b"optional"))
-            if argument.multiple:
-                flags.append(Status(b"multiple"))
-            if argument.multiple_token:
-                flags.append(Status(b"multiple_token"))
-            node[b"flags"] = flags
-        if argument.children:
-            node[b"arguments"] = _describe(argument.children, key_runs)
-        out.append(node)
-    return out
+def describe(argument: Argument, key_runs: Iterator[int]) -> Reply:
+    """An argument's tree as COMMAND DOCS sends it.
+
+    Args:
+        key_runs: the number of the key spec for each key among a command's arguments, in order.
+    """
+    node: dict[bytes, Reply] = {b"name": argument.name.encode(), b"type": argument.kind.encode()}
+    if argument.kind == "key":
+        node[b"key_spec_index"] = next(key_runs)
+    elif argument.key_run >= 0:
+        node[b"key_spec_index"] = argument.key_run
+    if argument.token:
+        node[b"token"] = argument.token.encode()
+
+    if argument.optional or argument.multiple:
+        flags: list[Reply] = []
+        if argument.optional:
+            flags.append(Status(b"optional"))
+        if argument.multiple:
+            flags.append(Status(b"multiple"))
+        if argument.multiple_token:
+            flags.append(Status(b"multiple_token"))
+        node[b"flags"] = flags
+
+    if argument.children:
+        node[b"arguments"] = [describe(child, key_runs) for child in argument.children]
+    return node

@@ -21,8 +21,8 @@ from client.user_figures import user_fields
 from node.databases import database_fields, prefix_fields
 from node.engine.data.survey import average_ttl_ms, count_keys
 from node.engine.memory.checkpoints import is_write_halted
-from node.engine.requests.info_lines import Lines, commandstats_lines, latencystats_lines, split_lines
-from node.engine.requests.steps import Steps
+from node.engine.requests.info_lines import Lines, commandstats_lines, latency_line, split_lines
+from node.engine.requests.steps import Steps, at_once
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.info_sections import clients_lines, cpu_lines, memory_lines, stats_lines
 from node.engine.structures.module_types import MODULES
@@ -57,6 +57,15 @@ _PLATFORM: Final = (
     "multiplexing_api:epoll\r\n"
     f"python_version:{platform.python_version()}\r\n"
 )
+
+
+class _Long(NamedTuple):
+    """A section that grows with the users or the commands, and so takes several steps."""
+
+    steps: Steps[Section]
+
+
+_Source: TypeAlias = "Callable[[ProcessContext], Section | _Long]"
 
 
 class MemoryAccount(NamedTuple):
@@ -119,13 +128,23 @@ def ratio(part: int, whole: int) -> float:
 
 def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
     """The text of INFO. See `section_names` for `wanted`."""
+    return at_once(render_in_steps(node, wanted))
+
+
+def render_in_steps(node: ProcessContext, wanted: Sequence[str]) -> Steps[str]:
+    """As `render`. Each section shows one moment, except those of users and latencies."""
     lines = Lines()
-    for title, section, is_optional in _chosen(section_names(wanted)) if wanted else _USUAL:
-        lines.add_section(title, section(node), is_optional)
+    for title, source, is_optional in _chosen(section_names(wanted)) if wanted else _USUAL:
+        if title in _BEGIN_A_STEP:
+            yield
+        section = source(node)
+        if isinstance(section, _Long):
+            section = yield from section.steps
+        lines.add_section(title, section, is_optional)
     return str(lines)
 
 
-def _chosen(names: Set[str]) -> list[tuple[str, Callable[[ProcessContext], Section], bool]]:
+def _chosen(names: Set[str]) -> list[tuple[str, _Source, bool]]:
     return [(*row, name in _OPTIONAL) for name, row in _SECTIONS.items() if name in names]
 
 
@@ -147,9 +166,12 @@ def section_names(wanted: Sequence[str]) -> set[str]:
 def collect(node: ProcessContext, names: Set[str]) -> Steps[dict[str, list[tuple[str, object]]]]:
     """The fields of these sections, in the order of INFO. A number may come as its text."""
     sections = {}
-    for name, (_, section) in _SECTIONS.items():
+    for name, (_, source) in _SECTIONS.items():
         if name in names:
-            sections[name] = _as_fields(section(node))
+            section = source(node)
+            if isinstance(section, _Long):
+                section = yield from section.steps
+            sections[name] = _as_fields(section)
             yield
     return sections
 
@@ -288,11 +310,24 @@ def _commandstats(node: ProcessContext) -> str:
     return commandstats_lines(node.engine.registry.used(), node.engine.ticks_per_us)
 
 
-def _latencystats(node: ProcessContext) -> str:
+def _latencystats(node: ProcessContext) -> Steps[Section]:
     if not node.config.flag("latency-tracking"):
         return ""
     percents = node.config.text("latency-tracking-info-percentiles").split()
-    return latencystats_lines(node.engine.registry.used(), percents, node.engine.ticks_per_us)
+
+    lines = []
+    for command in node.engine.registry.used():
+        lines.append(latency_line(command, percents, node.engine.ticks_per_us))
+        yield
+    return "".join(lines)
+
+
+def _users(node: ProcessContext) -> Steps[Section]:
+    fields = []
+    for name, figures in sorted((yield from figures_by_user(node)).items()):
+        fields += user_fields({name: figures})
+        yield
+    return fields
 
 
 def _errorstats(node: ProcessContext) -> Fields:
@@ -316,7 +351,7 @@ def _keyspace(node: ProcessContext) -> Fields:
         yield f"db{number}", f"keys={keys},expires={expires},avg_ttl={average_ms},subexpiry={hashes}"
 
 
-_SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
+_SECTIONS: Final[dict[str, tuple[str, _Source]]] = {
     "server": ("Server", _server),
     "clients": ("Clients", clients_lines),
     "memory": ("Memory", _memory),
@@ -329,11 +364,11 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
     "modules": ("Modules", lambda _: _MODULES),
     "commandstats": ("Commandstats", _commandstats),
     "errorstats": ("Errorstats", _errorstats),
-    "latencystats": ("Latencystats", _latencystats),
+    "latencystats": ("Latencystats", lambda node: _Long(_latencystats(node))),
     "cluster": ("Cluster", _cluster),
     "search": ("Search", lambda node: search_info(node.engine)),
     "namespaces": ("Namespaces", lambda node: namespace_fields(node.engine)),
-    "users": ("Users", lambda node: user_fields(figures_by_user(node))),
+    "users": ("Users", lambda node: _Long(_users(node))),
     "hitratio": ("Hitratio", _hitratio),
     "prefixes": ("Prefixes", lambda node: prefix_fields(node.engine, node.clock_us() // 1000)),
     "databases": ("Databases", lambda node: database_fields(node.engine)),
@@ -341,6 +376,8 @@ _SECTIONS: Final[dict[str, tuple[str, Callable[[ProcessContext], Section]]]] = {
 }
 # Redis lacks these sections.
 _OPTIONAL: Final = frozenset({"compression", "search", "namespaces", "users", "prefixes", "databases"})
+# These divide INFO into steps of about equal cost.
+_BEGIN_A_STEP: Final = frozenset({"Memory", "Commandstats", "Cluster", "Hitratio"})
 _DEFAULT: Final = frozenset(_SECTIONS) - {
     "commandstats",
     "latencystats",

@@ -13,18 +13,17 @@ import zlib
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
-import trio
-
 from client.inspection.member_health import disk_failure, is_left_out, write_refusal
 from client.topology import parse_fields
 from client.user_figures import parse_users
 from node.cluster.member_node import ClusterNode
-from node.engine.requests.steps import Steps, in_slices
+from node.engine.requests.steps import Steps
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.monitoring.info import collect, format_sections, section_names
 from node.monitoring.info_metrics import add_field
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.monitoring.readiness import healthz, readyz
+from node.monitoring.slices import run_in_slices
 from node.monitoring.slot_metrics import SlotMetrics
 from node.monitoring.usage_metrics import add_usage
 from node.monitoring.user_metrics import UserMetrics
@@ -70,15 +69,12 @@ async def metrics(
         slots: None leaves out the metrics of slots.
         users: the same for those of users.
     """
-    parts: list[str] = []
-    for _ in in_slices(_write_metrics(parts, process, slots, users)):
-        await trio.lowlevel.checkpoint()
-    return "".join(parts)
+    return await run_in_slices(_metrics_text(process, slots, users))
 
 
-def _write_metrics(
-    parts: list[str], process: ProcessContext, slots: SlotMetrics | None, users: UserMetrics | None
-) -> Steps[None]:
+def _metrics_text(
+    process: ProcessContext, slots: SlotMetrics | None, users: UserMetrics | None
+) -> Steps[str]:
     info: dict[str, str] = {}
     sections = yield from collect(process, section_names(["everything"]))
     for section, fields in sections.items():
@@ -97,10 +93,13 @@ def _write_metrics(
         "redis_instance_info", 1, text="Version, mode and role of this process, as labels.",
         **{name: info.get(name, "") for name in INSTANCE},
     )  # fmt: skip
+
+    yield
     _add_link(out, info)
     _add_following(out, info)
     _add_backups(out, info)
     _add_tiering(out, info)
+    yield
     _add_health(out, info)
     _add_risks(out, process, info)
 
@@ -108,15 +107,20 @@ def _write_metrics(
     yield from add_usage(out, info)
     if users is not None:
         yield
-        users.add_to(out, parse_users(info))
+        figures = parse_users(info)
+        yield
+        users.add_to(out, figures)
     yield from _add_calls(out, process)
+    yield
     _add_cluster(out, process)
     if slots is not None:
         yield from slots.add_to(out, leads=not process.is_replica)
 
+    parts = []
     for text in out.texts():
         parts.append(text)
         yield
+    return "".join(parts)
 
 
 def _add_link(out: Exposition, info: Mapping[str, str]) -> None:
@@ -132,12 +136,14 @@ def _add_link(out: Exposition, info: Mapping[str, str]) -> None:
 
 
 def _add_calls(out: Exposition, process: ProcessContext) -> Steps[None]:
+    yield
     slow_log = process.slow_commands.slow_log
     out.add("redis_slowlog_length", len(slow_log), text="Entries in the slow log.")
     ticks_per_us = process.engine.ticks_per_us
     if not ticks_per_us:
         return
     for command in process.engine.registry.used():
+        yield
         tally = Tally(CALL_BOUNDS_US)
         for ticks, calls in command.latencies():
             tally.add(ticks / ticks_per_us, calls)
@@ -145,7 +151,6 @@ def _add_calls(out: Exposition, process: ProcessContext) -> Steps[None]:
             tally.total = round(command.ticks / ticks_per_us)
             text = "Command latency, in microseconds."
             out.histogram("redis_commands_latencies_usec", tally, text, cmd=command.name)
-            yield
 
 
 def _add_cluster(out: Exposition, process: ProcessContext) -> None:

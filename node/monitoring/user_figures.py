@@ -7,16 +7,18 @@ from typing import TYPE_CHECKING
 from client.user_figures import UserFigures
 from node.engine.requests.metering import counters_of
 from node.engine.requests.rate_limits import rate_limit_of
+from node.engine.requests.steps import Steps
 
 if TYPE_CHECKING:
     from node.context import ProcessContext
 
 
-def figures_by_user(process: ProcessContext) -> dict[str, UserFigures]:
-    """The users that have any figure, by name."""
+def figures_by_user(process: ProcessContext) -> Steps[dict[str, UserFigures]]:
+    """The users that have any figure, by name. Each user is a step."""
     connections = process.pump.census.connections_by_user()
     ticks_per_us, found = process.engine.ticks_per_us, {}
-    for name, user in process.users.engine_users.items():
+    for name, user in list(process.users.engine_users.items()):
+        yield
         counters = counters_of(user)
         ticks = counters.pop("ticks")
         _, waiting_clients = rate_limit_of(user)

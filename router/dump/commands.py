@@ -14,6 +14,7 @@ from node.commands.arguments import SYNTAX_ERROR
 from node.config.siblings import Siblings
 from node.context import ProcessContext
 from node.engine.requests.reply import CommandError
+from node.monitoring.slices import run_in_slices
 from node.persistence.file_keys import watch_file_keys
 from node.persistence.manager import FLUSHALL_MS, IN_PROGRESS
 from node.persistence.sealed_files import SealedFiles
@@ -63,7 +64,7 @@ class DumpCommands:
             if request.name == "lastsave":
                 return b":%d\r\n" % record.saved_s
             if request.name == "config|get":
-                return _with_path(await self._forward(request), record.path(self.saver.directory))
+                return await _with_path(await self._forward(request), record.path(self.saver.directory))
             return await self._save(request)
         except (Failed, OSError) as error:
             raise CommandError(f"ERR {error}") from None
@@ -145,6 +146,6 @@ class DumpCommands:
             yield "grapevine_abandoned_dump", record.abandoned_path
 
 
-def _with_path(reply: bytes, path: Path) -> bytes:
+async def _with_path(reply: bytes, path: Path) -> bytes:
     """An encoded reply to CONFIG GET, in either protocol, with the dump's `dir` and `dbfilename`."""
-    return with_values(reply, {"dir": str(path.parent), "dbfilename": path.name})
+    return await run_in_slices(with_values(reply, {"dir": str(path.parent), "dbfilename": path.name}))

@@ -172,7 +172,8 @@ class AllPrimaries:
                 raise_if_silent(outcomes)
                 return reply
             case "config|get" if hides_cluster(client):
-                return stand_alone_config(await self._ask_everybody(links, words), process_of(client).config)
+                reply = await self._ask_everybody(links, words)
+                return await stand_alone_config(reply, process_of(client).config)
             case "config|rewrite" if hides_cluster(client) and followed_conf(process_of(client).config):
                 return await rewrite_conf(process_of(client).config)
             case "config|set":

@@ -14,7 +14,9 @@ from client.resp import as_bytes
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.siblings import Siblings
 from node.engine.requests.reply import CommandError
+from node.engine.requests.steps import Steps
 from node.lifecycle.launcher_link import LauncherLink
+from node.monitoring.slices import run_in_slices
 from node.network.member_requests import member_login
 from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record
 
@@ -34,21 +36,22 @@ def followed_conf(config: Config) -> ConfRecord | None:
     return None
 
 
-def stand_alone_config(reply: bytes, config: Config) -> bytes:
+async def stand_alone_config(reply: bytes, config: Config) -> bytes:
     """A primary's encoded reply to CONFIG GET, with the values of the server that the client has dialled."""
     values = {name: config.show(name) or "" for name in _OF_THE_ROUTER}
     if (record := followed_conf(config)) is not None:
         values |= {name: record.own[name] for name in OF_THE_LAUNCHER}
     if config.text("masteruser") == MEMBER_USER:  # it would outlast every change of the clients' logins
         values |= {"masterauth": "", "primaryauth": ""}
-    return with_values(reply, values | {"cluster-enabled": "no"})
+    return await run_in_slices(with_values(reply, values | {"cluster-enabled": "no"}))
 
 
-def with_values(reply: bytes, values: Mapping[str, str]) -> bytes:
+def with_values(reply: bytes, values: Mapping[str, str]) -> Steps[bytes]:
     """An encoded reply to CONFIG GET, in either protocol, with other values for these parameters."""
     if not reply.startswith((b"*", b"%")):
         return reply
 
+    yield
     # After the head, each parameter has four lines, once the values with line ends are whole again.
     lines = reply.split(b"\r\n")
     line_count = int(lines[0][1:]) * (4 if reply.startswith(b"%") else 2) + 2
@@ -62,6 +65,7 @@ def with_values(reply: bytes, values: Mapping[str, str]) -> bytes:
         lines[at:end] = [b"\r\n".join(lines[at:end])]
         at += 4
 
+    yield
     own = {name.encode(): as_bytes(value) for name, value in values.items()}
     for at in compress(count(4, 4), map(own.__contains__, map(bytes.lower, lines[2::4]))):
         value = own[lines[at - 2].lower()]

@@ -16,6 +16,8 @@ import trio
 from client.connection import NoAnswer
 from client.topology import parse_fields
 from client.user_figures import UserFigures, parse_users, sum_users
+from node.engine.requests.steps import Steps
+from node.monitoring.slices import run_in_slices
 from node.monitoring.user_figures import figures_by_user
 from node.network.endpoints import member_address
 from node.network.member_pool import MemberPool
@@ -63,6 +65,14 @@ def _only_counters(users: dict[str, UserFigures]) -> dict[str, UserFigures]:
     }
 
 
+def _sums(shares: list[dict[str, UserFigures]]) -> Steps[dict[str, UserFigures]]:
+    sums: dict[str, UserFigures] = {}
+    for name in set().union(*shares):
+        sums |= sum_users({name: each[name]} for each in shares if name in each)
+        yield
+    return sums
+
+
 class ClusterUserFigures:
     """`start` runs a task as long as the router does."""
 
@@ -79,9 +89,10 @@ class ClusterUserFigures:
     async def total(self) -> dict[str, UserFigures]:
         """The cluster's figures by user. It waits for the members for at most WAIT_S."""
         await self._refresh()
+        own = await run_in_slices(figures_by_user(self._router))
         self._forget_deleted()
         shares = [each.since_reset() for each in self._reports.values()]
-        return sum_users([figures_by_user(self._router), self._former, *shares])
+        return await run_in_slices(_sums([own, dict(self._former), *shares]))
 
     async def reset(self) -> None:
         """Counts the other members' shares from now on."""

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
-
-import trio
 
 from client.resp import Reply as Parsed
 from node.commands import client, find_command
 from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.client_filters import split_options
-from node.engine.requests.reply import OK, POLL_NAME, CommandError, Reply, Verbatim
+from node.engine.requests.replies import encode_text
+from node.engine.requests.reply import OK, POLL_NAME, CommandError, Reply
+from node.engine.requests.steps import Steps
+from node.monitoring.slices import run_in_slices
 from router.siblings.links import Silent, raise_if_silent
 
 if TYPE_CHECKING:
@@ -100,19 +100,18 @@ class SiblingClients:
         return self._links.in_task(self._join_lists, session, words, steps, _next_step(steps))
 
     async def _join_lists(
-        self, _session: Session, words: list[bytes], steps: Generator[None, None, Verbatim], own: bytes | None
+        self, session: Session, words: list[bytes], steps: Steps[list[bytes]], own: list[bytes] | None
     ) -> Reply:
-        while own is None:
-            await trio.lowlevel.checkpoint()
-            own = _next_step(steps)
+        own = own or await run_in_slices(steps)
         ids = _ids_in(words)
         outcomes = await self._ask_owners(words, ids)
         raise_if_silent(outcomes)
-        text = b"".join([own, *(each for each in outcomes if isinstance(each, bytes))])
+
+        pieces = [*own, *(each for each in outcomes if isinstance(each, bytes))]
         if ids:  # the reply has their order
-            lines = {line.partition(b" ")[0]: line for line in text.splitlines(keepends=True)}
-            text = b"".join(lines.get(b"id=%d" % each, b"") for each in ids)
-        return Verbatim(b"txt", text)
+            lines = {line.partition(b" ")[0]: line for line in b"".join(pieces).splitlines(keepends=True)}
+            pieces = [lines.get(b"id=%d" % each, b"") for each in ids]
+        return await run_in_slices(encode_text(pieces, session.resp))
 
     async def _kill(self, session: Session, words: list[bytes]) -> Reply:
         """This router comes last, because the caller may be among the victims."""
@@ -143,12 +142,12 @@ class SiblingClients:
         return own
 
 
-def _next_step(steps: Generator[None, None, Verbatim]) -> bytes | None:
+def _next_step(steps: Steps[list[bytes]]) -> list[bytes] | None:
     """The listing, if this step has completed it."""
     try:
         next(steps)
     except StopIteration as end:
-        return bytes(end.value.data)
+        return list(end.value)
     return None
 
 

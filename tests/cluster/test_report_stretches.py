@@ -24,9 +24,7 @@ from router.commands import has_keys
 from tests.cluster.owned_drop_in import DropIn
 
 ROOT = Path(__file__).parents[2]
-# The aim is 1 ms. On a slow machine, a round of gossip during a report takes up to 2 ms by itself.
-LIMIT_MS = 3.0
-OTHER_LIMITS_MS = {"client list with 10,000 clients": 6.0}  # its 3 MB are copied and sent in one piece
+LIMIT_MS = 1.0
 REPEATS = 3
 STARTS_MAX = 3
 WITH_ARGUMENTS = (
@@ -35,6 +33,7 @@ WITH_ARGUMENTS = (
     "command docs set client cluster", "command info set client cluster", "command list filterby pattern *s*",
     "client list type pubsub", "client list closed", "/metrics", "/readyz",
 )  # fmt: skip
+CONSOLE = "/console/state"
 WITH_A_CROWD = ("info", "client list", "client list type pubsub", "memory stats", "/metrics")
 READING_WORDS = {"command", "docs", "info", "list", "stats", "count", "help", "nodes", "slots", "shards"}
 
@@ -68,7 +67,9 @@ class Server:
             page = HTTPConnection("127.0.0.1", self._http_port, timeout=60)
             self._stack.callback(page.close)
             page.request("GET", line)
-            return page.getresponse().read()
+            reply = page.getresponse()
+            assert reply.status == 200, line
+            return reply.read()
 
         self._connection.sendall(encode_command(*line.split()))
         parser = ReplyParser()
@@ -145,13 +146,14 @@ def walk(router, node):
     router.use()
     router.add_clients(500)
     yield from ((line, router, line) for line in reports())
+    yield CONSOLE, router, CONSOLE
     yield from ((f"{line} at a node", node, line) for line in reports())
     router.add_clients(9_500)
     yield from ((f"{line} with 10,000 clients", router, line) for line in WITH_A_CROWD)
 
 
 def too_long(stretches_ms):
-    return {key: each for key, each in stretches_ms.items() if each > OTHER_LIMITS_MS.get(key[0], LIMIT_MS)}
+    return {key: each for key, each in stretches_ms.items() if each > LIMIT_MS}
 
 
 @pytest.mark.long

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from functools import lru_cache
 
 from client.resp import encode_command
@@ -173,7 +172,7 @@ def _one(chance: random.Random, argument: Argument) -> Words:
             return _drawn(chance, argument.children)
         case "oneof":
             child = chance.choice(argument.children)
-            return _drawn(chance, (replace(child, optional=False),))
+            return _drawn(chance, (child._replace(optional=False),))
         case "key":
             return [chance.choice(KEYS[:6] if chance.random() < 0.95 else KEYS)]
         case "integer":

@@ -201,19 +201,19 @@ cdef int _append_count(Buf *lines, str label, int64_t count) except -1:
     return _append_number(lines, count)
 
 
-def latencystats_lines(list commands not None, list percents not None, double ticks_per_us):
-    """The section `latencystats`. The `percents` are texts, as they were configured."""
+def latency_line(Command command not None, list percents not None, double ticks_per_us):
+    """A command's line in the section `latencystats`, if it has one. The `percents` are texts, as they were configured."""
+    cdef list classes = command.latencies()
+    if not (percents and classes):
+        return ""
+
     cdef Lines lines = Lines()
-    cdef Command command
-    cdef list labels = [(f"{',' if at else ''}p{percent}=", float(percent)) for at, percent in enumerate(percents)]
-    for command in commands:
-        if labels and (classes := command.latencies()):
-            _append_text(&lines._text, "latency_percentiles_usec_")
-            _append_name(&lines._text, command.name)
-            for label, percent in labels:
-                _append_text(&lines._text, label)
-                _append_decimal(&lines._text, percentile_us(classes, percent, ticks_per_us), 3)
-            buf_append(&lines._text, b"\r\n", 2)
+    _append_text(&lines._text, "latency_percentiles_usec_")
+    _append_name(&lines._text, command.name)
+    for at, percent in enumerate(percents):
+        _append_text(&lines._text, f",p{percent}=" if at else f"p{percent}=")
+        _append_decimal(&lines._text, percentile_us(classes, float(percent), ticks_per_us), 3)
+    buf_append(&lines._text, b"\r\n", 2)
     return str(lines)
 
 

@@ -13,11 +13,12 @@ Pinned bytes count as unread output. Each pin lies inside one reply, so code tha
 code that discards replies must release them.
 """
 
+cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memmove, strlen
 
-from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free, buf_reserve
+from node.engine.memory.buf cimport Buf, buf_append, buf_drop_front, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_reply
 from node.engine.memory.entry cimport ENCODING_LARGE, Entry, entry_encoding, entry_string, entry_value
 from node.engine.requests.resp cimport resp_bulk, resp_double, resp_line, resp_prefixed
@@ -28,6 +29,38 @@ from node.engine.requests.reply import NULL_ARRAY, CommandError, Constant, Failu
 
 cdef enum:
     PINS_BYTES_KEPT = 4096  # sent pins are dropped from the array once they take this much space
+
+
+@cython.final
+cdef class Encoded:
+    """A finished reply for one client. Its buffer can become that client's output, so it is sent only once."""
+
+    cdef Buf _bytes
+
+    def __dealloc__(self):
+        buf_free(&self._bytes)
+
+
+def encode_text(list pieces not None, int resp):
+    """The steps that turn the pieces of a long text into a reply like `Verbatim`. They empty the list.
+
+    Copying megabytes into new pages takes milliseconds, so each piece is a step.
+    """
+    cdef Encoded encoded = Encoded()
+    cdef Py_ssize_t text_bytes = sum(map(len, pieces))
+    cdef bytes piece = b"=%d\r\ntxt:" % (text_bytes + 4) if resp >= 3 else b"$%d\r\n" % text_bytes
+    buf_reserve(&encoded._bytes, len(piece) + text_bytes + 2)
+    buf_append(&encoded._bytes, PyBytes_AS_STRING(piece), len(piece))
+
+    pieces.reverse()
+    while pieces:
+        piece = pieces.pop()
+        buf_append(&encoded._bytes, PyBytes_AS_STRING(piece), len(piece))
+        if pieces:
+            yield
+
+    buf_append(&encoded._bytes, b"\r\n", 2)
+    return encoded
 
 
 cdef class Replies:
@@ -321,6 +354,8 @@ cdef class Replies:
         if isinstance(value, Verbatim):
             _reply_verbatim(self, value)
             return 0
+        if isinstance(value, Encoded):
+            return _reply_encoded(self, value)
         raise TypeError(f"a handler replied with {type(value).__name__}, which is no reply")
 
 
@@ -342,3 +377,10 @@ cdef int _reply_verbatim(Replies replies, value) except -1:
     buf_append(&replies.out, PyBytes_AS_STRING(head), len(head))
     buf_append(&replies.out, PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
     return buf_append(&replies.out, b"\r\n", 2)
+
+
+cdef int _reply_encoded(Replies replies, Encoded encoded) except -1:
+    if replies.out.used_bytes:
+        return buf_append(&replies.out, encoded._bytes.data, encoded._bytes.used_bytes)
+    replies.out, encoded._bytes = encoded._bytes, replies.out
+    return 0

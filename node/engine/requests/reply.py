@@ -19,6 +19,7 @@ The session turns a reply into bytes; handlers never see the protocol version. T
 | `dict`                     | `%n`               | `*2n`, keys and values in turn |
 | `Push((...))`              | `>n`               | `*n`                           |
 | `Constant(make)`           | what `make()` returns, encoded once | the same      |
+| `Encoded` (replies.pyx)    | its bytes          | the same                       |
 | `NO_REPLY`                 | nothing            | nothing                        |
 | `NOTED`                    | nothing            | nothing                        |
 | `BLOCKED`                  | nothing until `session.unblock(reply)` | the same   |
@@ -38,9 +39,12 @@ import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from io import BytesIO
 from itertools import chain
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
 
 from node.engine.requests.steps import SharedSteps, Steps, at_once
+
+if TYPE_CHECKING:
+    from node.engine.requests.replies import Encoded
 
 T = TypeVar("T")
 
@@ -243,6 +247,7 @@ Reply: TypeAlias = (
     | Constant
     | Rows
     | Literal[Special.NULL_ARRAY, Special.NO_REPLY, Special.NOTED, Special.BLOCKED]
+    | "Encoded"
     | Sequence["Reply"]
     | Set["Reply"]
     | Mapping[bytes, "Reply"]

@@ -8,6 +8,7 @@ import trio
 
 from client.ports import free_port
 from client.resp import encode_command
+from node.engine.requests.steps import at_once
 from node.monitoring.user_figures import figures_by_user
 from tests.support.in_process import call, code_of, pipeline, start_node
 from tests.support.pumps import receive_exactly
@@ -25,8 +26,8 @@ async def test_memcached_requests_count_and_wait(nursery, tmp_path):
     async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
         await stream.send_all(requests)
         assert await receive_exactly(stream, len(replies)) == replies
-    await until(lambda: not figures_by_user(node)["default"].connections)
-    found = figures_by_user(node)["default"]
+    await until(lambda: not at_once(figures_by_user(node))["default"].connections)
+    found = at_once(figures_by_user(node))["default"]
     assert found[1:7] == (43, 1, len(requests), len(replies), 1, 1)
     assert found.waits > 0
     assert await call(address, "GET k") == b"40"
@@ -34,8 +35,8 @@ async def test_memcached_requests_count_and_wait(nursery, tmp_path):
     async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
         miss, unknown = struct.pack("!BBH4xI12xc", 0x80, 0, 1, 1, b"x"), struct.pack("!BB22x", 0x80, 0x70)
         await stream.send_all(miss + unknown)
-        await until(lambda: figures_by_user(node)["default"].requests == 46)
-    assert figures_by_user(node)["default"].errors == 2
+        await until(lambda: at_once(figures_by_user(node))["default"].requests == 46)
+    assert at_once(figures_by_user(node))["default"].errors == 2
 
 
 async def test_a_close_behind_a_full_buffer_is_no_timeout(nursery, tmp_path):
@@ -61,7 +62,7 @@ async def test_hits_stay_with_the_user_that_wakes_another(nursery, tmp_path):
         clients.start_soon(pipeline, address, "AUTH worker pw", "BLPOP q 0")
         await until(lambda: node.engine.waiters.count)
         await pipeline(address, "GET k", "GET k", "LPUSH q job", "GET k")
-    found = figures_by_user(node)
+    found = at_once(figures_by_user(node))
     assert (found["default"].hits, found["worker"].hits, found["worker"].requests) == (3, 0, 2)
 
 
@@ -69,4 +70,4 @@ async def test_a_routers_name_exempts_nobody(nursery, tmp_path):
     node, address = await start_node(nursery, tmp_path)
     replies = await pipeline(address, "CLIENT SETNAME grapevine-router", "HELLO ROUTER", "GET k")
     assert list(map(code_of, replies)) == [b"OK", "ERR", None]
-    assert figures_by_user(node)["default"].requests == 3
+    assert at_once(figures_by_user(node))["default"].requests == 3

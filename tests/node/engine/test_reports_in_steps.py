@@ -1,13 +1,21 @@
 """What a client may do while its report is being built, and what others may do."""
 
 import socket
+from contextlib import ExitStack
 
 import pytest
 
+from node.commands.client import listing_steps
 from node.engine.requests import steps
+from node.engine.requests.replies import encode_text
+from node.engine.requests.reply import ROUTER_NAME, CommandError, Status, Verbatim
 from tests.support.protocol import request, split_replies
 
-REPORTS = [b"ACL LIST", b"ACL CAT read", b"COMMAND LIST", b"COMMAND DOCS client set"]
+REPORTS = [
+    *(b"ACL LIST", b"ACL CAT read", b"COMMAND LIST", b"COMMAND DOCS client set"),
+    *(b"INFO modules cluster", b"LATENCY HISTOGRAM hset hget"),
+]
+CROWD = 300  # their list has several pieces
 
 
 @pytest.fixture
@@ -67,3 +75,62 @@ def test_the_users_are_listed_as_they_were_at_the_request(ours, client):
     serve_until_closed(ours)
     with client.makefile("rb") as replies:
         assert replies.read() == before
+
+
+def test_a_router_gets_a_report_at_once(ours, client):
+    [session] = ours.pump.sessions.values()
+    session.feed(request([b"CLIENT", b"SETNAME", ROUTER_NAME]))
+    assert b"# Keyspace" in session.feed(request([b"INFO", b"ALL"]))
+
+
+def test_users_may_be_deleted_while_info_lists_them(ours, client):
+    names = [b"user%d" % number for number in range(50)]
+    ours.pipeline([[b"ACL", b"SETUSER", name] for name in names])
+    [session] = ours.pump.sessions.values()
+
+    session.feed(request([b"INFO", b"users"]))
+    assert session.steps is not None
+    ours.call(b"ACL", b"DELUSER", *names)
+    client.shutdown(socket.SHUT_WR)
+    serve_until_closed(ours)
+    with client.makefile("rb") as replies:
+        assert replies.read() == b"$0\r\n\r\n"  # none of them has sent a request
+
+
+@pytest.mark.parametrize("before", [b"", b"PING\r\n"])
+@pytest.mark.parametrize("resp", [2, 3])
+def test_a_long_text_is_sent_like_a_short_one(ours, resp, before):
+    """Its buffer becomes the output only if no other reply is waiting there."""
+    pieces = [b"first\n", b"", b"x" * 100_000, b"last\n"]
+    outputs = []
+    for reply in (Verbatim(b"txt", b"".join(pieces)), steps.at_once(encode_text(pieces, resp))):
+        session = ours.connect()
+        session.set_protocol(resp)
+        if before:
+            session.block()
+            session.unblock(Status(b"PONG"))
+        session.block()
+        session.unblock(reply)
+        outputs.append(session.take_output())
+
+    assert outputs[0] == outputs[1]
+    assert len(outputs[0]) > 100_000
+
+
+def test_unfinished_client_lists_share_the_memory_for_clients(ours, client):
+    [own] = ours.pump.sessions.values()
+    pairs = [socket.socketpair() for _ in range(CROWD)]
+    with ExitStack() as stack:
+        for near, far in pairs:
+            stack.enter_context(near)
+            ours.pump.adopt(far.detach(), ours.connect())
+        ours.pump.set_budget(1 << 20, 1 << 20)
+
+        listings = [listing_steps(own, [b"CLIENT", b"LIST"]) for _ in range(20)]
+        with pytest.raises(CommandError, match="exceed the memory for clients"):
+            list(zip(*listings, strict=True))
+        for each in listings:
+            each.close()
+
+        again = [listing_steps(own, [b"CLIENT", b"LIST"]) for _ in range(5)]
+        assert len(list(zip(*again, strict=True))) > CROWD

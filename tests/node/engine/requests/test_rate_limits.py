@@ -8,6 +8,7 @@ import pytest
 
 from node.engine.requests.rate_limits import serve_limit_queues
 from node.engine.requests.session import Session
+from node.engine.requests.steps import at_once
 from node.monitoring.user_figures import figures_by_user
 from tests.support.oracle import Ours
 from tests.support.seeds import seeds
@@ -57,7 +58,7 @@ def test_any_crowd_gets_the_limit_and_nobody_starves(seed):
         limited.advance()
     assert sum(answered.values()) == pytest.approx(4 * per_s, rel=0.03)
     assert min(answered.values()) >= 4 * per_s // count // 2
-    assert figures_by_user(limited.node)["default"].requests == sum(answered.values()) + 1
+    assert at_once(figures_by_user(limited.node))["default"].requests == sum(answered.values()) + 1
 
 
 @pytest.mark.parametrize("depth", [1, 100, 1_000])
@@ -112,7 +113,7 @@ def test_probes_pass_a_queue_and_a_new_limit_reaches_it(limits):
     assert client.feed(SET * 100) == OK
     assert limited.client().feed(b"PING\r\nSELECT 1\r\nCLIENT SETNAME a\r\n") == b"+PONG\r\n" + OK * 2
     assert limited.client().feed(b"PING\r\n" * 1_000).count(b"PONG") < 100
-    assert figures_by_user(limited.node)["default"].waiting_clients == 2
+    assert at_once(figures_by_user(limited.node))["default"].waiting_clients == 2
     assert limited.set(limits) == OK
     limited.advance()
     assert client.feed(b"") == OK * 99
@@ -148,4 +149,4 @@ def test_a_limit_awaits_its_user_and_follows_the_login(caplog):
 def test_a_malformed_value_changes_nothing(limits):
     limited = Limited("default=7")
     assert limited.set(limits).startswith(b"-ERR CONFIG SET failed")
-    assert figures_by_user(limited.node)["default"].rate_limit == 7
+    assert at_once(figures_by_user(limited.node))["default"].rate_limit == 7

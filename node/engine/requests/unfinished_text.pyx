@@ -1,0 +1,59 @@
+"""Collects a long reply that is built in steps, within the memory that all clients together may use.
+
+Such a text is not yet in its client's output, so no limit on output sees it.
+"""
+
+cimport cython
+
+from node.engine.requests.engine cimport Engine
+
+from node.engine.requests.reply import CommandError
+
+cdef enum:
+    PIECE_BYTES = 32 * 1024
+
+cdef Py_ssize_t all_pieces_bytes = 0  # of all texts
+
+
+@cython.final
+cdef class UnfinishedText:
+    """A context manager. The text counts against the limit until its block ends."""
+
+    cdef Engine _engine
+    cdef list _pieces
+    cdef Py_ssize_t _pieces_bytes
+    cdef bytearray _rest
+
+    def __init__(self, Engine engine not None):
+        self._engine = engine
+        self._pieces = []
+        self._rest = bytearray()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_exception):
+        global all_pieces_bytes
+        all_pieces_bytes -= self._pieces_bytes
+
+    def add(self, bytes line not None):
+        """Raises CommandError if other texts are being built, and all together exceed the limit."""
+        global all_pieces_bytes
+        self._rest += line
+        if len(self._rest) < PIECE_BYTES:
+            return
+
+        self._pieces.append(bytes(self._rest))
+        self._pieces_bytes += len(self._rest)
+        all_pieces_bytes += len(self._rest)
+        self._rest.clear()
+
+        is_alone = all_pieces_bytes == self._pieces_bytes  # the limits on output then judge the reply
+        if not is_alone and 0 < self._engine.client_room_bytes < all_pieces_bytes:
+            raise CommandError(
+                f"ERR the long replies that are being built exceed the memory for clients ({self._engine.client_room_bytes} bytes): try again"
+            )
+
+    def pieces(self):
+        """The whole text."""
+        return [*self._pieces, bytes(self._rest)]
