@@ -16,6 +16,8 @@ Principles, in order:
    no reason.
 5. Prefer routers, which hold no data and act as witnesses. Among nodes, prefer a long uptime. Of the
    routers that share a machine's ports, only the first may vote.
+6. Replace a voter that may not vote. Every member begins as the voter of a cluster of its own, and any of
+   these clusters can be the one that the others join.
 
 The set grows from one voter to three in a single joint change, because two voters would be worse than either.
 """
@@ -108,7 +110,7 @@ def first_voters(members: Sequence[MemberView]) -> tuple[str, ...]:
 
 
 def _is_gone(member: MemberView | None, since_ms: int | None, now_ms: int, policy: VoterPolicy) -> bool:
-    if member is None or member.status == "left":
+    if member is None or member.status == "left" or not member.may_vote:
         return True
     return member.status == "dead" and since_ms is not None and now_ms - since_ms >= policy.dead_ms
 

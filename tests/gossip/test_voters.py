@@ -55,6 +55,9 @@ def cast(spec: str) -> dict[str, MemberView]:
         ("a b r:router", "a", "a b r"),
         ("a b r:router s:router:further t:router:further", "a b r", None),
         ("a b r:router:dead s:router:further", "a b r", "a"),  # as without it
+        ("a b c s:router:further", "s", "a b c"),  # the others have joined the cluster that it began
+        ("a b c d e s:router:further", "a b c d s", "a b c d e"),
+        ("s:router:further t:router:further", "s", None),  # nobody else could vote
         ("a b:further c", "a", "a b c"),  # a node that is not promotable votes
         ("a b:suspect c:suspect", "a", None),  # suspects are not made voters
         ("a@x b@x c@x d@y e@z", "a@x", "a b c d e"),
@@ -185,6 +188,15 @@ def test_policy_is_sound_and_comes_to_rest(
     following = VoterSet(2, chosen)
     again = next_voters(members, following, dead_since, 1, policy)
     assert again is None or sorted(again) != sorted(chosen), "a change to itself"
+
+
+@given(st.lists(st.sampled_from(["", ":router", ":router:further"]), max_size=9), st.data())
+def test_whichever_members_voted_first_only_those_that_may_vote_stay(kinds: list[str], data) -> None:
+    members = cast(" ".join(f"m{number}{kind}" for number, kind in enumerate(["", *kinds])))
+    voters = tuple(sorted(data.draw(st.sets(st.sampled_from(sorted(members)), min_size=1, max_size=5))))
+    for _ in range(6):
+        voters = next_voters(members, VoterSet(1, voters), {}, 0, POLICY) or voters
+    assert all(members[each].may_vote for each in voters)
 
 
 @settings(max_examples=60, deadline=None)
