@@ -1,6 +1,6 @@
 """Multiplies one thing by ten, and lists the costs that grow where those of Redis do not.
 
-    grapevine bench growth [--things keys,idle,...] [NAME ...]
+    grapevine bench growth [--things keys,idle,...] [--counts] [NAME ...]
 
 It measures every command of the table, a connection, a SCAN to its end, and the state at rest. Two sets of
 servers run side by side, one with ten times the keys, databases, shards or clients of the other. A cost
@@ -11,6 +11,9 @@ servers run side by side, one with ten times the keys, databases, shards or clie
     OWN_WALKS gives the reason.
 
 The cost is processor time, of the router and of the nodes apart. The exit status is 1 if anything is listed.
+
+Other work on the machine can distort a time. With --counts, our cost is the number of Python calls and of the
+engine's basic blocks. That is slow and needs deploy/sanitize.sh, so use it for the cases that a sweep lists.
 """
 
 import argparse
@@ -31,6 +34,7 @@ from bench.harness import sites
 from bench.harness.calls import ROUNDS, Calls, left_out, make_calls
 from bench.harness.client import Client, CommandRefused
 from bench.harness.measure import cpu_ns, resting_cpu_ns
+from bench.harness.python_calls import PythonCalls, sees_the_engine
 from bench.harness.samples import rows
 from bench.harness.servers import Kind, newest_kinds
 from bench.harness.sites import TAG, Site
@@ -46,6 +50,7 @@ LINEAR: Final = 3 * FACTOR  # a larger walk also misses the processor's caches m
 REST_SHARE_MAX: Final = 2  # of the peer's growth
 TRIES: Final = 6
 SLOW_S: Final = 0.005  # such a command needs no pipeline
+NOISE_CALLS: Final = 20
 REST_S: Final = 1.0  # all periodic work has run in this time
 
 INDEX: Final = (
@@ -278,8 +283,10 @@ class Peer:
         return self._known[case.name]
 
 
-def may_grow(case: Case, thing: str, site: Site, ours: Growth, theirs: Growth | None) -> bool:
-    """The rule in this module's docstring."""
+def may_grow(
+    case: Case, thing: str, site: Site, ours: Growth, theirs: Growth | None, *, is_timed: bool = True
+) -> bool:
+    """The rule in this module's docstring. Unless `ours` is timed too, only the ratios can be compared."""
     if ours.exceeds(LINEAR, 0):
         return False
     if thing == "shards" and _asks_all(case, site):
@@ -288,7 +295,7 @@ def may_grow(case: Case, thing: str, site: Site, ours: Growth, theirs: Growth | 
         return True
     if theirs is None:
         return False
-    if case.name == REST:
+    if case.name == REST and is_timed:
         return ours.large - ours.small <= REST_SHARE_MAX * (theirs.large - theirs.small)
     return theirs.exceeds(PEER_GROWS, 0)
 
@@ -304,8 +311,10 @@ class Sweep:
         unmeasured: the cases that no site has accepted so far.
     """
 
-    def __init__(self, chosen: Sequence[Case], *, shows_all: bool) -> None:
-        self._cases, self._shows_all = chosen, shows_all
+    def __init__(self, chosen: Sequence[Case], meter: Meter, *, shows_all: bool) -> None:
+        self._cases = chosen
+        self._meter = meter
+        self._shows_all = shows_all
         self.count = 0
         self.unmeasured = {each.name for each in chosen}
 
@@ -341,14 +350,14 @@ class Sweep:
 
         try:
             # Ten times the nodes cost ten times as much at rest. The router's cost shows how many it asks.
-            found = growths(case, PROCESSOR, pair, with_nodes=thing != "shards")
+            found = growths(case, self._meter, pair, with_nodes=thing != "shards")
         except CommandRefused:
             return []
         self.unmeasured.discard(case.name)
         return found
 
     def _report(self, case: Case, thing: str, site: Site, ours: Growth, theirs: Growth | None) -> None:
-        is_allowed = may_grow(case, thing, site, ours, theirs)
+        is_allowed = may_grow(case, thing, site, ours, theirs, is_timed=self._meter is PROCESSOR)
         self.count += not is_allowed
         if self._shows_all or not is_allowed:
             line = [thing, site.name, case.name.replace("|", " "), ours.part]
@@ -395,36 +404,44 @@ def _sweep(sweep: Sweep, things: Sequence[str], ours: Kind, peer: Kind, director
             sweep.run("shards", pairs[:2], peers)
 
 
+@contextmanager
+def _counting(directory: Path) -> Iterator[Meter]:
+    """A meter for the servers that start in this block."""
+    counter = PythonCalls(directory)
+    with counter.hooked():
+        yield Meter(counter.of, NOISE_CALLS, calls=1)
+
+
 def main(words: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="grapevine bench growth", description=__doc__.partition("\n")[0])
     parser.add_argument("names", nargs="*", metavar="NAME", help="such as info or '(at rest)' (default: all)")
     parser.add_argument("--things", default=",".join(THINGS), help="what to multiply (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=0, help="decides the order of the commands (default: 0)")
     parser.add_argument("--allowed", action="store_true", help="also list the costs that may grow")
+    parser.add_argument("--counts", action="store_true", help="count our work instead of timing it")
     options = parser.parse_args(words)
 
     chosen = [each for each in cases(options.seed) if not options.names or each.name in options.names]
     things = options.things.split(",")
     if unknown := {*options.names, *things} - {each.name for each in chosen} - THINGS.keys():
         parser.error(f"unknown: {', '.join(sorted(unknown))}")
+    if options.counts and not sees_the_engine():
+        parser.error("--counts needs the engine of deploy/sanitize.sh: put that script before the command")
 
     allow_clients(sites.CLIENTS_MAX)
-    sweep = Sweep(chosen, shows_all=options.allowed)
     try:
         ours, *peers = newest_kinds()
         if not peers:
             raise ServerFailed("it needs redis-server or valkey-server to compare with")
-        print(
-            "tenfold",
-            "at",
-            "what",
-            "part",
-            "us (at rest: in 10 ms)",
-            f"{peers[0].name} {peers[0].version}",
-            sep=" | ",
-        )
-        with tempfile.TemporaryDirectory() as directory:
-            _sweep(sweep, things, ours, peers[0], Path(directory))
+        cost = "calls" if options.counts else "us"
+        peer = f"{peers[0].name} {peers[0].version}, us"
+        print("tenfold", "at", "what", "part", f"{cost} (at rest: in 10 ms)", peer, sep=" | ")
+
+        with ExitStack() as stack:
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            meter = stack.enter_context(_counting(directory / "counts")) if options.counts else PROCESSOR
+            sweep = Sweep(chosen, meter, shows_all=options.allowed)
+            _sweep(sweep, things, ours, peers[0], directory)
     except (ServerFailed, CommandRefused) as error:
         print(f"{parser.prog}: {error}", file=sys.stderr)
         return 1

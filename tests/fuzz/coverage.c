@@ -13,10 +13,18 @@ static uint8_t counts[PLACES]; /* of the input that runs */
 static uint8_t known[PLACES];  /* bit per size, over all inputs */
 static uintptr_t before;
 static int listening;
+static __thread __attribute__((tls_model("initial-exec"))) uint64_t *blocks;
+
+/* From now on, each block that this thread runs adds one to *total. `grapevine bench growth --counts` reads it. */
+void coverage_count_blocks(uint64_t *total) {
+    blocks = total;
+}
 
 void __sanitizer_cov_trace_pc(void) {
     uintptr_t here;
     uint8_t *count;
+    if (blocks)
+        ++*blocks;
     if (!listening)
         return;
     here = (uintptr_t)__builtin_return_address(0);

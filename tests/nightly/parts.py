@@ -104,10 +104,8 @@ def _tests_beyond_the_gate() -> list[Part]:
 
 def _random_runs(seed: int) -> list[Part]:
     things = ("keys,blocked,watching", "keys-elsewhere,subscribed,databases", "idle,tracking", "shards")
-    growth = [
-        Command(f"growth-{each.partition(',')[0]}", f"{GRAPEVINE} bench growth --seed {seed} --things {each}")
-        for each in things
-    ]
+    sweep = f".venv/bin/python -m tests.nightly.growth --seed {seed}"
+    growth = [Command(f"growth-{each.partition(',')[0]}", f"{sweep} --things {each}") for each in things]
     lifecycle = f"{GRAPEVINE} chaos lifecycle --seed {seed} --shrink-minutes 0"
     scripts = [Command(who, f"{lifecycle} --{who} --minutes 5", Run.BOTH) for who in ("owner", "operator")]
 

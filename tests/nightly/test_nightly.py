@@ -9,9 +9,12 @@ import sys
 import pytest
 import trio
 
+from bench import growth
+from bench.harness.sites import Site
 from node.lifecycle.system_calls import pidfd_open
 from tests.nightly import runner
 from tests.nightly.__main__ import choose
+from tests.nightly.growth import suspects_in
 from tests.nightly.parts import IN_THE_GATE, nightly_parts, release_parts
 from tests.nightly.reach import gaps
 from tests.nightly.record import Record
@@ -304,3 +307,15 @@ async def test_an_interrupted_run_fails_and_says_what_is_missing(checkout):
 
     assert not has_passed
     assert summary[2] == "not finished: second"
+
+
+def test_each_cost_that_a_timed_sweep_lists_is_counted(capsys):
+    names = ("client|list", "ft.search", growth.REST)
+    chosen = [each for each in growth.cases() if each.name in names]
+    sweep = growth.Sweep(chosen, growth.PROCESSOR, shows_all=False)
+    for case in chosen:
+        sweep._report(
+            case, "keys-elsewhere", Site("the proxy, whole", 1, 1, 1), growth.Growth("router", 9, 90), None
+        )
+
+    assert suspects_in(capsys.readouterr().out) == {"keys-elsewhere": set(names)}
