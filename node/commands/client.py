@@ -100,7 +100,7 @@ def listing(session: Session, args: list[bytes]) -> Reply:
     """CLIENT LIST [filter ...], or CLIENT LIST CLOSED."""
     if len(args) == 3 and args[2].lower() == b"closed":
         return Verbatim(b"txt", process_of(session).meter.closed_clients.lines())
-    return report(session, _listing_reply(session, listing_steps(session, args)))
+    return report(session, _listing_reply(session, listing_steps(session, args)), may_be_long=True)
 
 
 def _listing_reply(session: Session, listed: Steps[list[bytes]]) -> Steps[Reply]:

@@ -83,6 +83,13 @@ def test_a_router_gets_a_report_at_once(ours, client):
     assert b"# Keyspace" in session.feed(request([b"INFO", b"ALL"]))
 
 
+def test_a_router_gets_a_long_client_list_in_steps(ours, client):
+    [session] = ours.pump.sessions.values()
+    session.feed(request([b"CLIENT", b"SETNAME", ROUTER_NAME]))
+    session.feed(request([b"CLIENT", b"LIST", b"ID", *[b"%d" % session.id] * CROWD]))
+    assert session.steps is not None
+
+
 def test_users_may_be_deleted_while_info_lists_them(ours, client):
     names = [b"user%d" % number for number in range(50)]
     ours.pipeline([[b"ACL", b"SETUSER", name] for name in names])
