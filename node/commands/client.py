@@ -117,16 +117,17 @@ def listing_steps(session: Session, args: list[bytes]) -> Steps[list[bytes]]:
     id_words = with_checkpoints(options.pop("id", ()))
     ids = [integer(word, _INVALID_ID) for word in id_words]  # the reply keeps this order
     fits = read_filters(session, options.items())
-    return _list_in_steps(session, ids or sorted(process_of(session).pump.sessions), fits)
+    return _list_in_steps(session, ids, fits)
 
 
-def _list_in_steps(session: Session, ids: list[int], fits: Filter) -> Steps[list[bytes]]:
-    """Clients that disconnect before their step are left out."""
+def _list_in_steps(session: Session, named_ids: list[int], fits: Filter) -> Steps[list[bytes]]:
+    """Without `named_ids`, all clients. Those that disconnect before their step are left out."""
     sessions = process_of(session).pump.sessions
+    ids = named_ids or sorted(sessions)
     own_line = _line(session, session) if fits(session) else b""  # before it waits for this reply
     is_long = len(ids) > _AT_ONCE_MAX
 
-    with UnfinishedText(session.engine) as text:
+    with UnfinishedText(session.engine, is_bounded=not named_ids) as text:  # an id may be repeated
         for other in map(sessions.get, ids):
             if other is session:
                 text.add(own_line)

@@ -17,15 +17,21 @@ cdef Py_ssize_t all_pieces_bytes = 0  # of all texts
 
 @cython.final
 cdef class UnfinishedText:
-    """A context manager. The text counts against the limit until its block ends."""
+    """A context manager. The text counts against the limit until its block ends.
+
+    Args:
+        is_bounded: it cannot be much larger than what it describes. If it is the only text, it may then exceed the limit.
+    """
 
     cdef Engine _engine
+    cdef bint _is_bounded
     cdef list _pieces
     cdef Py_ssize_t _pieces_bytes
     cdef bytearray _rest
 
-    def __init__(self, Engine engine not None):
+    def __init__(self, Engine engine not None, *, bint is_bounded):
         self._engine = engine
+        self._is_bounded = is_bounded
         self._pieces = []
         self._rest = bytearray()
 
@@ -37,7 +43,7 @@ cdef class UnfinishedText:
         all_pieces_bytes -= self._pieces_bytes
 
     def add(self, bytes line not None):
-        """Raises CommandError if other texts are being built, and all together exceed the limit."""
+        """Raises CommandError if all texts together exceed the limit."""
         global all_pieces_bytes
         self._rest += line
         if len(self._rest) < PIECE_BYTES:
@@ -48,8 +54,8 @@ cdef class UnfinishedText:
         all_pieces_bytes += len(self._rest)
         self._rest.clear()
 
-        is_alone = all_pieces_bytes == self._pieces_bytes  # the limits on output then judge the reply
-        if not is_alone and 0 < self._engine.client_room_bytes < all_pieces_bytes:
+        is_exempt = self._is_bounded and all_pieces_bytes == self._pieces_bytes  # the limits on output then judge the reply
+        if not is_exempt and 0 < self._engine.client_room_bytes < all_pieces_bytes:
             raise CommandError(
                 f"ERR the long replies that are being built exceed the memory for clients ({self._engine.client_room_bytes} bytes): try again"
             )

@@ -141,3 +141,12 @@ def test_unfinished_client_lists_share_the_memory_for_clients(ours, client):
 
         again = [listing_steps(own, [b"CLIENT", b"LIST"]) for _ in range(5)]
         assert len(list(zip(*again, strict=True))) > CROWD
+
+
+def test_one_client_list_cannot_multiply_a_long_name_beyond_the_memory_for_clients(ours, client):
+    [session] = ours.pump.sessions.values()
+    session.feed(request([b"CLIENT", b"SETNAME", b"n" * 100_000]))
+    ours.pump.set_budget(1 << 20, 1 << 20)
+
+    with pytest.raises(CommandError, match="exceed the memory for clients"):
+        steps.at_once(listing_steps(session, [b"CLIENT", b"LIST", b"ID", *[b"%d" % session.id] * 100]))
