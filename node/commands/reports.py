@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 def report(session: Session, steps: Steps[Reply], *, may_be_long: bool = False) -> Reply:
     """A handler's result: the reply of these steps, between which other clients are served.
 
-    Steps would wait for the end of a halt. On a router's shared connection, they would only make the requests
-    behind the report wait longer.
+    A halt has few turns for steps. On a router's shared connection, they would only make the requests behind
+    the report wait longer.
 
     Args:
         may_be_long: clients decide its length. At once, without a checkpoint, it could outlast the lease.

@@ -244,8 +244,12 @@ cdef class Blocking(Call):
         Args:
             value: any reply of node.engine.requests.reply; NO_REPLY when the reply was written already.
         """
-        cdef Py_ssize_t mark = self.out.used_bytes
         require_open()
+        self._answer(value)
+
+    def _answer(self, value):
+        """As `unblock`, but also during a halt, in which a report may take its last step."""
+        cdef Py_ssize_t mark = self.out.used_bytes
         if not self.blocked:
             return
         self.blocked = False
@@ -284,14 +288,14 @@ cdef class Blocking(Call):
         try:
             next(self.steps)
         except StopIteration as end:
-            self.unblock(end.value)
+            self._answer(end.value)
         except CommandError as error:
-            self.unblock(error.failure)
+            self._answer(error.failure)
         except Exception as error:
             self.call_mark = self.out.used_bytes
             self.broke(error)
             self.mute(self.call_mark)
-            self.unblock(NO_REPLY)
+            self._answer(NO_REPLY)
         else:
             self.waker(self)
         finally:

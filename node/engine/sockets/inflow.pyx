@@ -72,11 +72,19 @@ cdef inline bint _has_hidden_input(Session session) noexcept:
     return session.tls != NULL and tls_unread(session.tls)
 
 
+# Whether the session's steps build a report that it would also get if it asked during the halt.
+cdef bint _steps_despite_halt(Session session) except -1:
+    if session.stalled or session.command is None or session.command.name not in ("info", "client|list"):
+        return False
+    # The halted request may be sending to the others.
+    return is_client(session) and session.subscriptions is None and session.tracking is None and not session.monitors
+
+
 # A stalled session leaves the queue until `resume`.
 cdef int _continue_steps(Inflow inflow, Session session) except -1:
     cdef uint64_t began_ticks = processor_ticks()
     if progress.halted:
-        return session.wait_for_halt()
+        return session.take_step() if _steps_despite_halt(session) else session.wait_for_halt()
     if session in inflow._leaving and inflow.engine.monotonic_ms - max(session.active_ms, inflow.engine.halt_ended_ms) > ABANDONED_MS:
         inflow.close(session, CLOSED_BY_PEER)
     if not session.stalled and session.fd >= 0:

@@ -1,8 +1,10 @@
 """A long command halts: clients with data wait for it, and its reply is held to the limits as it grows."""
 
 import json
+import os
 import random
 import re
+import signal
 import socket
 import struct
 import time
@@ -159,6 +161,29 @@ def test_every_command_is_answered_during_a_halt_if_and_only_if_its_row_says_so(
         client.client_kill_filter(_id=slow_id)
     assert client.keys() == [b"long"]
     assert all(not spec.key_specs and "write" not in spec.flags for spec in rows if spec.name in expected)
+
+
+@pytest.mark.parametrize("report", ["info all", "client list"])
+def test_a_report_that_has_begun_does_not_wait_for_a_long_command(server, client, report):
+    pid = client.info("server")["process_id"]
+    with ExitStack() as stack:
+        asker, slow, *crowd = (stack.enter_context(sent(server, [b"ping"])) for _ in range(100))
+        assert all(each.recv(99) == b"+PONG\r\n" for each in (asker, slow, *crowd))
+        slow.sendall(request([b"multi"]) + request(ENDLESS_READ))
+        wait_until(lambda: any(each["multi"] == "1" for each in client.client_list()), "the read is queued")
+
+        os.kill(pid, signal.SIGSTOP)  # so that one turn finds both requests
+        try:
+            asker.sendall(request(report.encode().split()) + request([b"echo", b"the end"]))
+            slow.sendall(request([b"exec"]))
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+        running(client, "sscan")
+        asker.settimeout(10)
+        with asker.makefile("rb") as replies:
+            assert replies.readline().startswith(b"$")
+            assert b"the end\r\n" in replies
 
 
 def test_nobody_sees_half_of_a_write_in_info(server, client):
