@@ -55,10 +55,9 @@ cdef class UnfinishedText:
         self._rest.clear()
 
         is_exempt = self._is_bounded and all_pieces_bytes == self._pieces_bytes  # the limits on output then judge the reply
-        if not is_exempt and 0 < self._engine.client_room_bytes < all_pieces_bytes:
-            raise CommandError(
-                f"ERR the long replies that are being built exceed the memory for clients ({self._engine.client_room_bytes} bytes): try again"
-            )
+        room_bytes = self._engine.client_room_bytes
+        if not is_exempt and 0 < room_bytes < all_pieces_bytes:
+            raise CommandError(f"ERR the long replies that are being built exceed the memory for clients ({room_bytes} bytes): try again")
 
     def pieces(self):
         """The whole text."""
