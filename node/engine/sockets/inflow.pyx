@@ -19,6 +19,7 @@ from node.engine.requests.call cimport is_client
 from node.engine.requests.map_refresh cimport redirects_once
 from node.engine.requests.metering cimport count_work, is_own_traffic
 from node.engine.requests.rate_limits cimport note_closed
+from node.engine.requests.registry cimport FLAG_WHILE_HALTED
 from node.engine.requests.resp cimport parser_wanted_bytes
 from node.engine.requests.routers cimport is_router
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session, waits_briefly
@@ -74,7 +75,7 @@ cdef inline bint _has_hidden_input(Session session) noexcept:
 
 # Whether the session's steps build a report that it would also get if it asked during the halt.
 cdef bint _steps_despite_halt(Session session) except -1:
-    if session.stalled or session.command is None or session.command.name not in ("info", "client|list"):
+    if session.stalled or session.command is None or not session.command.flags & FLAG_WHILE_HALTED:
         return False
     # The halted request may be sending to the others.
     return is_client(session) and session.subscriptions is None and session.tracking is None and not session.monitors

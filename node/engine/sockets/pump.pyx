@@ -50,6 +50,7 @@ from node.engine.sockets.poller cimport (
 from node.engine.sockets.inflow cimport READ_BYTES
 from node.engine.sockets.outflow cimport holds_clients, why_broken
 from node.engine.requests.rate_limits cimport serve_limit_queues
+from node.engine.requests.registry cimport FLAG_WHILE_HALTED
 from node.engine.requests.room cimport serve_waiting_writers
 from node.engine.requests.routers cimport is_router
 from node.engine.requests.session cimport Session, waits_briefly
@@ -198,6 +199,8 @@ cdef Py_ssize_t _unread_bytes(Session session) noexcept:
 
 # Whether the session has input that only waits for its turn. An incomplete request, or one behind a blocked one, does not count.
 cdef bint _awaits_turn(Session session) except -1:
+    if session.fd >= 0 and session.steps is not None and session.command.flags & FLAG_WHILE_HALTED:
+        return True  # a report such as INFO ends soon, and libraries send one ahead of their first request
     if session.fd < 0 or session.blocked or session.waits_for_limit:
         return False
     if session.stalled:

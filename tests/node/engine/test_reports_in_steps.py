@@ -150,3 +150,15 @@ def test_one_client_list_cannot_multiply_a_long_name_beyond_the_memory_for_clien
 
     with pytest.raises(CommandError, match="exceed the memory for clients"):
         steps.at_once(listing_steps(session, [b"CLIENT", b"LIST", b"ID", *[b"%d" % session.id] * 100]))
+
+
+def test_a_handover_waits_for_the_writes_behind_an_info(ours, client):
+    [session] = ours.pump.sessions.values()
+    send(client, b"INFO", b"INCR n")
+    while session.steps is None:
+        ours.pump.run(1000, 0)
+
+    backlog = ours.pump.backlog()
+    while backlog := ours.pump.backlog(backlog):
+        ours.pump.run(0, 0)
+    assert ours.value(b"GET", b"n") == b"1"
