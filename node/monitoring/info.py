@@ -132,12 +132,20 @@ def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
 
 
 def render_in_steps(node: ProcessContext, wanted: Sequence[str]) -> Steps[str]:
-    """As `render`. Each section shows one moment, except those of users and latencies."""
+    """As `render`. The sections _AT_THE_REQUEST show the moment at which it arrived."""
+    chosen = _chosen(section_names(wanted)) if wanted else _USUAL
+    ready: dict[str, Section] = {}
+    for title, source, _ in chosen:
+        if title in _AT_THE_REQUEST:
+            section = source(node)
+            assert not isinstance(section, _Long), title
+            ready[title] = section if isinstance(section, str) else list(section)
+
     lines = Lines()
-    for title, source, is_optional in _chosen(section_names(wanted)) if wanted else _USUAL:
-        if title in _BEGIN_A_STEP:
+    for title, source, is_optional in chosen:
+        if title in _BEGIN_A_STEP and len(chosen) > 1:
             yield
-        section = source(node)
+        section = ready[title] if title in ready else source(node)
         if isinstance(section, _Long):
             section = yield from section.steps
         lines.add_section(title, section, is_optional)
@@ -376,8 +384,12 @@ _SECTIONS: Final[dict[str, tuple[str, _Source]]] = {
 }
 # Redis lacks these sections.
 _OPTIONAL: Final = frozenset({"compression", "search", "namespaces", "users", "prefixes", "databases"})
-# These divide INFO into steps of about equal cost.
-_BEGIN_A_STEP: Final = frozenset({"Memory", "Commandstats", "Cluster", "Hitratio"})
+# Monitors and tools compare the counters of these with each other.
+_AT_THE_REQUEST: Final = frozenset(
+    {"Clients", "Stats", "Replication", "Commandstats", "Errorstats", "Keyspace"}
+)
+# These divide the rest into steps of about equal cost.
+_BEGIN_A_STEP: Final = frozenset({"Server", "Memory", "Cluster", "Hitratio"})
 _DEFAULT: Final = frozenset(_SECTIONS) - {
     "commandstats",
     "latencystats",

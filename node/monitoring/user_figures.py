@@ -18,7 +18,6 @@ def figures_by_user(process: ProcessContext) -> Steps[dict[str, UserFigures]]:
     connections = process.pump.census.connections_by_user()
     ticks_per_us, found = process.engine.ticks_per_us, {}
     for name, user in list(process.users.engine_users.items()):
-        yield
         counters = counters_of(user)
         ticks = counters.pop("ticks")
         _, waiting_clients = rate_limit_of(user)
@@ -31,4 +30,5 @@ def figures_by_user(process: ProcessContext) -> Steps[dict[str, UserFigures]]:
         )
         if any(figures):
             found[name] = figures
+        yield
     return found

@@ -5,6 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from client.topology import parse_fields
 from node.commands.client import listing_steps
 from node.engine.requests import steps
 from node.engine.requests.replies import encode_text
@@ -154,11 +155,25 @@ def test_one_client_list_cannot_multiply_a_long_name_beyond_the_memory_for_clien
 
 def test_a_handover_waits_for_the_writes_behind_an_info(ours, client):
     [session] = ours.pump.sessions.values()
-    send(client, b"INFO", b"INCR n")
-    while session.steps is None:
-        ours.pump.run(1000, 0)
+    session.feed(request([b"INFO"]))
+    assert session.steps is not None
+    send(client, b"INCR n")
 
     backlog = ours.pump.backlog()
     while backlog := ours.pump.backlog(backlog):
         ours.pump.run(0, 0)
     assert ours.value(b"GET", b"n") == b"1"
+
+
+def test_the_counters_of_info_are_those_at_its_request(ours, client):
+    [session] = ours.pump.sessions.values()
+    session.feed(request([b"INFO", b"everything"]))
+    assert session.steps is not None
+    ours.call(b"SET", b"later", b"1")
+    client.shutdown(socket.SHUT_WR)
+    serve_until_closed(ours)
+
+    with client.makefile("rb") as replies:
+        fields = parse_fields(replies.read())
+    assert fields["total_commands_processed"] == "1"
+    assert not {"db0", "cmdstat_set"} & fields.keys()
