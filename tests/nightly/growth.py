@@ -7,31 +7,50 @@ suspect is measured again by counts, and only those decide.
 import re
 import subprocess
 import sys
-from collections import defaultdict
+from typing import NamedTuple
 
-SWEEP = ("-m", "bench.growth")
-_FINDING = re.compile(r"^([\w-]+) \| [^|]+ \| ([^|]+) \| \w+ \| [\d.]+ -> ", re.MULTILINE)
+_FINDING = re.compile(r"^([\w-]+) \| ([^|]+) \| ([^|]+) \| (\w+) \| [\d.]+ -> ", re.MULTILINE)
+_END = "costs grow where they may not"
 
 
-def suspects_in(output: str) -> dict[str, set[str]]:
-    """The names of the cases that a sweep has listed, by the thing that it has multiplied."""
-    found = defaultdict(set)
-    for thing, what in _FINDING.findall(output):
-        found[thing].add(what if what.startswith("(") else what.replace(" ", "|"))
-    return found
+class Finding(NamedTuple):
+    thing: str
+    site: str
+    case: str
+    part: str
+
+
+def findings_in(output: str) -> set[Finding]:
+    """What a sweep has listed, with the names that its options take."""
+    return {
+        Finding(thing, site, what if what.startswith("(") else what.replace(" ", "|"), part)
+        for thing, site, what, part in _FINDING.findall(output)
+    }
+
+
+def sweep(python: list[str], options: list[str]) -> set[Finding]:
+    """Ends the program if the sweep does not reach its end."""
+    command = [*python, "-m", "bench.growth", *options]
+    output = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout
+    print(output, flush=True)
+    if _END not in output:
+        sys.exit(f"{' '.join(command)} has not reached its end")
+    return findings_in(output)
 
 
 def main(options: list[str]) -> int:
-    timed = subprocess.run([sys.executable, *SWEEP, *options], stdout=subprocess.PIPE, text=True, check=False)
-    print(timed.stdout, flush=True)
-    if not (suspects := suspects_in(timed.stdout)):
-        return timed.returncode
-    if "costs grow where they may not" not in timed.stdout:  # the sweep has not reached its end
-        return 1
+    suspects = sweep([sys.executable], options)
 
-    counted = ["sh", "deploy/sanitize.sh", "python", *SWEEP, "--counts"]
-    runs = [[*counted, f"--things={thing}", *sorted(names)] for thing, names in suspects.items()]
-    return max(subprocess.run(each, check=False).returncode for each in runs)
+    confirmed: set[Finding] = set()
+    for thing in sorted({each.thing for each in suspects}):
+        cases = sorted({each.case for each in suspects if each.thing == thing})
+        # Counting is slow, so another process's periodic work can look like growth. It is no suspect.
+        confirmed |= suspects & sweep(
+            ["sh", "deploy/sanitize.sh", "python"], ["--counts", f"--things={thing}", *cases]
+        )
+
+    print(f"{len(confirmed)} of {len(suspects)} suspects grow by counts too", *sorted(confirmed), sep="\n")
+    return int(bool(confirmed))
 
 
 if __name__ == "__main__":

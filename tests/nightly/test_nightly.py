@@ -14,7 +14,7 @@ from bench.harness.sites import Site
 from node.lifecycle.system_calls import pidfd_open
 from tests.nightly import runner
 from tests.nightly.__main__ import choose
-from tests.nightly.growth import suspects_in
+from tests.nightly.growth import Finding, findings_in
 from tests.nightly.parts import IN_THE_GATE, nightly_parts, release_parts
 from tests.nightly.reach import gaps
 from tests.nightly.record import Record
@@ -318,4 +318,5 @@ def test_each_cost_that_a_timed_sweep_lists_is_counted(capsys):
             case, "keys-elsewhere", Site("the proxy, whole", 1, 1, 1), growth.Growth("router", 9, 90), None
         )
 
-    assert suspects_in(capsys.readouterr().out) == {"keys-elsewhere": set(names)}
+    listed = {Finding("keys-elsewhere", "the proxy, whole", name, "router") for name in names}
+    assert findings_in(capsys.readouterr().out) == listed
