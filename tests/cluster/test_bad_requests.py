@@ -1,5 +1,6 @@
 """A request that may have ended a node does not reach the next copy. Members' commands are for members."""
 
+import ctypes
 import os
 import signal
 from contextlib import ExitStack, closing
@@ -117,7 +118,8 @@ def test_a_proven_script_that_crashes_its_node_at_once_reaches_no_other_copy(tmp
             assert wire.call(*call) == b"$-1\r\n"
             link.sendall(request([*call, b"the fatal call"]))
             wait_until(lambda: "the fatal call" in log.read_text(), "the script runs")
-            os.kill(pid, signal.SIGSEGV)  # long before the router would ask whether the node is busy
+            # Long before the router would ask whether the node is busy. `kill` could hit another thread.
+            assert ctypes.CDLL(None).tgkill(pid, pid, signal.SIGSEGV) == 0
 
             assert b"may have been the cause" in link.recv(4096)
             assert wire.call(*call) == b"$-1\r\n"
