@@ -294,10 +294,15 @@ class Budget:
             growth_step=min(max(room // 8 // self.node_count, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
         )
 
-    def heap_room_bytes(self, usage: Usage) -> int:
-        """How much the heap may grow before writes are refused."""
+    def heap_room_bytes(self, usage: Usage, copied_bytes: int = 0) -> int:
+        """How much the heap may grow before writes are refused.
+
+        Args:
+            copied_bytes: what a running script has added to `usage.outside`. It counts against the least room
+                for data, or a script that overwrites one key would never be stopped.
+        """
         room = (self._brink_bytes - usage.total) // (1 + self.local_replica_count)
-        return max(room, self.data_bytes_min - usage.data - usage.fragmentation)
+        return max(room, self.data_bytes_min - usage.data - usage.fragmentation - copied_bytes)
 
     def script_bytes(self, usage: Usage) -> int:
         """The limit of all of Lua."""
@@ -311,8 +316,8 @@ class Budget:
             given_bytes: the arguments of its next command, which each local copy may add to its backlog.
         """
         # A replica holds an open transaction twice: as queued commands, and as bytes for its own backlog.
-        unread_bytes = min(stream_bytes, usage.replication)
-        copied_bytes = self.local_replica_count * (stored_bytes + 2 * unread_bytes)
+        # That can be more than our backlog holds, because a long script's effects are sent in its halts.
+        copied_bytes = self.local_replica_count * (stored_bytes + 2 * stream_bytes)
         coming_bytes = (1 + self.local_replica_count) * given_bytes
         return usage._replace(outside=usage.outside + copied_bytes + coming_bytes)
 

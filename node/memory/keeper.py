@@ -386,9 +386,11 @@ class MemoryKeeper:
     def _review_script(self, stored_bytes: int, stream_bytes: int, given_bytes: int) -> None:
         """Recomputes the limits of a running script. No step may free memory in the middle of it."""
         if (budget := self.budget) is not None:
-            usage = budget.after_script(self._measure(), stored_bytes, stream_bytes, given_bytes)
+            measured = self._measure()
+            usage = budget.after_script(measured, stored_bytes, stream_bytes, given_bytes)
             evictor = self._engine.evictor
-            evictor.set_ceiling(evictor.ceiling_bytes, budget.heap_room_bytes(usage))
+            room_bytes = budget.heap_room_bytes(usage, usage.outside - measured.outside)
+            evictor.set_ceiling(evictor.ceiling_bytes, room_bytes)
             self._limit_scripts(budget.script_bytes(usage))
 
     def _limit_scripts(self, size_bytes: int) -> None:

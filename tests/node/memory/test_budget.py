@@ -76,6 +76,13 @@ def test_a_write_leaves_room_for_its_copies_in_the_same_container():
     assert budget.after_script(usage, 0, 0, 5 * MB).outside == 10 * MB
 
 
+def test_a_script_that_overwrites_one_key_runs_out_of_room():
+    budget = Budget(LIMIT, has_maxmemory=True, node_count=2)
+    budget.local_replica_count = 1
+    usage = budget.after_script(Usage(keys=MB, replication=MB), 0, LIMIT // 2)
+    assert budget.heap_room_bytes(usage, usage.outside) < 0
+
+
 def test_queries_give_way_before_keys():
     budget = Budget(LIMIT, has_maxmemory=True)
     assert budget.limits(Usage(keys=280 * MB)).queries == 100 * MB
