@@ -149,9 +149,15 @@ def _searches_on_one_core(seed: int) -> list[Step]:
 
 
 def _surroundings() -> list[Part]:
+    # These two files set up several machines for each test, so each takes as long as all others.
+    keywords = ("test_applications.py", "test_page.py", "not (test_applications.py or test_page.py)")
+    machines = [
+        Pytest(f"machines-{at}", "machines", "machines", ("tests/machines",), keyword=keyword)
+        for at, keyword in enumerate(keywords, 1)
+    ]
     return [
         _part("partitions", 15, Pytest("partitions", "partitions", "partitions", ("tests/partitions",))),
-        *_shares(Pytest("machines", "machines", "machines", ("tests/machines",)), count=2, minutes=20),
+        *(_part(step.name, 20, step) for step in machines),
         _part("console", 10, Pytest("console", "console", "browser", ("tests/console",))),
         _part(
             "clients",
