@@ -52,6 +52,7 @@ def voters_after_stop(
     Args:
         returning: stopped members that may get the seats that are left over, as stopped voters do.
     """
+    staying = [each for each in staying if each in voters or members[each].may_vote]
     if spare_votes(voters, staying) > 0 or not staying:
         return voters
     size = min(len(voters), 2 * len(staying) - 1)

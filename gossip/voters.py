@@ -82,6 +82,9 @@ def next_voters(
     present = [voter for voter in current.voters if voter in members and members[voter].usable]
     if 2 * len(present) <= len(current.voters):
         return None  # without a majority no change could be decided
+    if all(voter in members and members[voter].status == "alive" for voter in current.voters):
+        # Only then, because the others could be left with a majority of voters that are down.
+        gone.update(voter for voter in current.voters if not members[voter].may_vote)
     kept = [voter for voter in current.voters if voter not in gone]
     candidates = [
         members[member_id]
@@ -110,7 +113,7 @@ def first_voters(members: Sequence[MemberView]) -> tuple[str, ...]:
 
 
 def _is_gone(member: MemberView | None, since_ms: int | None, now_ms: int, policy: VoterPolicy) -> bool:
-    if member is None or member.status == "left" or not member.may_vote:
+    if member is None or member.status == "left":
         return True
     return member.status == "dead" and since_ms is not None and now_ms - since_ms >= policy.dead_ms
 

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.topology import MemberView
+from gossip.vote_handover import voters_after_stop
 from gossip.voters import VoterPolicy, next_voters
 from gossip.votes import VOTERS_MAX, VoterSet
 
@@ -58,6 +59,7 @@ def cast(spec: str) -> dict[str, MemberView]:
         ("a b c s:router:further", "s", "a b c"),  # the others have joined the cluster that it began
         ("a b c d e s:router:further", "a b c d s", "a b c d e"),
         ("s:router:further t:router:further", "s", None),  # nobody else could vote
+        ("a:suspect b s:router:further", "a b s", None),  # the suspect could become the only voter
         ("a b:further c", "a", "a b c"),  # a node that is not promotable votes
         ("a b:suspect c:suspect", "a", None),  # suspects are not made voters
         ("a@x b@x c@x d@y e@z", "a@x", "a b c d e"),
@@ -197,6 +199,20 @@ def test_whichever_members_voted_first_only_those_that_may_vote_stay(kinds: list
     for _ in range(6):
         voters = next_voters(members, VoterSet(1, voters), {}, 0, POLICY) or voters
     assert all(members[each].may_vote for each in voters)
+
+
+@given(st.lists(st.sampled_from(["", ":suspect", ":dead", ":router:further"]), min_size=3, max_size=5))
+def test_a_router_keeps_its_vote_while_another_voter_may_be_down(kinds: list[str]) -> None:
+    members = cast(" ".join(f"m{number}{kind}" for number, kind in enumerate([":dead", *kinds])))
+    voters = tuple(members)[: 5 if len(members) >= 5 else 3]
+    chosen = next_voters(members, VoterSet(1, voters), {"m0": 0}, 1, POLICY)
+    assert set(voters) <= set(chosen or voters)
+
+
+def test_a_stopping_voter_hands_nothing_to_a_router_that_may_not_vote() -> None:
+    members = cast("a b c s:router:further")
+    assert voters_after_stop(members, ("a",), "bs") == ("b",)
+    assert voters_after_stop(members, ("a", "b", "c"), "abs") == ("a", "b", "c")
 
 
 @settings(max_examples=60, deadline=None)
