@@ -117,7 +117,7 @@ def shutdown_options(args: list[bytes]) -> list[bytes]:
 
 
 def _abort_shutdown(session: Session) -> Generator[None, None, Reply]:
-    if is_halted():
+    while is_halted():  # its steps go on in a halt, but ending the pause must wait
         yield
     return OK if process_of(session).abort_stop() else Failure(b"ERR No shutdown in progress.")
 
