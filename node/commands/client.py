@@ -127,7 +127,7 @@ def _list_in_steps(session: Session, named_ids: list[int], fits: Filter) -> Step
     own_line = _line(session, session) if fits(session) else b""  # before it waits for this reply
     is_long = len(ids) > _AT_ONCE_MAX
 
-    with UnfinishedText(session.engine, is_bounded=not named_ids) as text:  # an id may be repeated
+    with UnfinishedText(session.engine, is_bounded=len(set(named_ids)) == len(named_ids)) as text:
         for other in map(sessions.get, ids):
             if other is session:
                 text.add(own_line)

@@ -389,7 +389,10 @@ class MemoryKeeper:
             measured = self._measure()
             usage = budget.after_script(measured, stored_bytes, stream_bytes, given_bytes)
             evictor = self._engine.evictor
-            room_bytes = budget.heap_room_bytes(usage, usage.outside - measured.outside)
+            copied_bytes = (
+                budget.after_script(measured, stored_bytes, stream_bytes).outside - measured.outside
+            )
+            room_bytes = budget.heap_room_bytes(usage, copied_bytes)
             evictor.set_ceiling(evictor.ceiling_bytes, room_bytes)
             self._limit_scripts(budget.script_bytes(usage))
 
