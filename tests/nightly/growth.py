@@ -33,8 +33,8 @@ def sweep(python: list[str], options: list[str]) -> set[Finding]:
     command = [*python, "-m", "bench.growth", *options]
     output = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout
     print(output, flush=True)
-    if _END not in output:
-        sys.exit(f"{' '.join(command)} has not reached its end")
+    if _END not in output or ("--counts" in options and "refused everywhere" in output):
+        sys.exit(f"{' '.join(command)} has not measured all cases")
     return findings_in(output)
 
 
