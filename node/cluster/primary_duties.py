@@ -15,7 +15,7 @@ from node.cluster.fitness import Fitness
 from node.cluster.isolated_primary import IsolatedPrimary
 from node.cluster.planned_failover import PlannedFailover
 from node.cluster.primary_parts import PrimaryParts
-from node.cluster.time_limits import DISK_MS, SEEN_MS, STEP_MS, VOTES_MS
+from node.cluster.time_limits import NOMINATION_MS, SEEN_MS, STEP_MS
 from node.slots.slot_register import in_sync_set, nomination
 
 log = logging.getLogger("grapevine.cluster")
@@ -147,7 +147,7 @@ class PrimaryDuties:
 
         # The proposal may be the first write that finds our disk broken. It then never ends.
         jobs = self._node.background_jobs
-        if not (self._service.can_propose and await jobs.within(VOTES_MS + DISK_MS, propose())):
+        if not (self._service.can_propose and await jobs.within(NOMINATION_MS, propose())):
             self._chosen = (successor, shard.epoch)
             self._role.wake()
 

@@ -24,6 +24,7 @@ RECEIVED_MS: Final = 750  # for the requests that have arrived
 LOG_MS: Final = 3_000  # for our AOF, and the vote on our changes to search indexes
 
 DISK_MS: Final = 500  # a proposal that outlasts its own timeout by this much is waiting for our disk
+NOMINATION_MS: Final = VOTES_MS + 4 * DISK_MS  # a slow disk must not count as broken: it holds no client yet
 SUCCESSOR_LEADS_MS: Final = 250  # the least that we wait for the successor to lead, before we redirect
 ATTEMPT_MS: Final = 3 * STEP_MS + VOTES_MAX * VOTES_MS  # a very slow attempt; 20 - 30 ms is typical
 # A primary without a disk cannot withdraw a nomination. It serves for as long as a try may hold its clients.
