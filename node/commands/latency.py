@@ -10,12 +10,10 @@ from typing import TYPE_CHECKING, Final, cast
 from node.command_table import command
 from node.commands.arguments import shown
 from node.commands.help import help_row
-from node.commands.reports import report
 from node.context import process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.info_lines import histogram_us
 from node.engine.requests.reply import CommandError, Reply, Verbatim
-from node.engine.requests.steps import Steps
 from node.recorders.slow_log import SAMPLES_KEPT, LatencyMonitor, Series
 
 if TYPE_CHECKING:
@@ -67,14 +65,9 @@ def histogram(session: Session, args: list[bytes]) -> Reply:
         wanted = list(chain.from_iterable(_family(each) for each in named if each is not None))
     else:
         wanted = [each for each in engine.registry.used() if each.children is None]
-    return report(session, _histograms(wanted, engine.ticks_per_us))
-
-
-def _histograms(commands: list[Command], ticks_per_us: float) -> Steps[Reply]:
     found: dict[bytes, Reply] = {}
-    for each in commands:
-        yield
-        if within := histogram_us(each, ticks_per_us):
+    for each in wanted:
+        if within := histogram_us(each, engine.ticks_per_us):
             found[each.name.encode()] = {
                 b"calls": max(within.values()),
                 b"histogram_usec": cast("Reply", within),

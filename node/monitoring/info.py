@@ -386,10 +386,10 @@ _SECTIONS: Final[dict[str, tuple[str, _Source]]] = {
 _OPTIONAL: Final = frozenset({"compression", "search", "namespaces", "users", "prefixes", "databases"})
 # Monitors and tools compare the counters of these with each other.
 _AT_THE_REQUEST: Final = frozenset(
-    {"Clients", "Stats", "Replication", "Commandstats", "Errorstats", "Keyspace"}
+    {"Clients", "Memory", "Stats", "Replication", "Commandstats", "Errorstats", "Keyspace"}
 )
 # These divide the rest into steps of about equal cost.
-_BEGIN_A_STEP: Final = frozenset({"Server", "Memory", "Cluster", "Hitratio"})
+_BEGIN_A_STEP: Final = frozenset({"Server", "Cluster", "Hitratio"})
 _DEFAULT: Final = frozenset(_SECTIONS) - {
     "commandstats",
     "latencystats",

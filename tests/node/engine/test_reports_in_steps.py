@@ -14,7 +14,7 @@ from tests.support.protocol import request, split_replies
 
 REPORTS = [
     *(b"ACL LIST", b"ACL CAT read", b"COMMAND LIST", b"COMMAND DOCS client set"),
-    *(b"INFO modules cluster", b"LATENCY HISTOGRAM hset hget"),
+    *(b"INFO modules cluster",),
 ]
 CROWD = 300  # their list has several pieces
 
