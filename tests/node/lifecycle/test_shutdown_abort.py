@@ -3,6 +3,7 @@
 import trio
 
 from client.resp import ErrorReply
+from node.engine.memory.checkpoints import is_halted
 from tests.support import waiting
 from tests.support.in_process import call, start_node
 
@@ -82,6 +83,27 @@ async def test_an_abort_lets_no_write_into_a_reload(nursery, tmp_path, monkeypat
         assert node.engine.paused, "the load would drop a write that the snapshot lacks"
         may_load.set()
     assert not node.engine.paused
+
+
+async def test_an_abort_during_a_long_script_ends_the_pause_after_it(nursery, tmp_path, monkeypatch):
+    node, address = await waiting_for_a_replica(nursery, tmp_path, monkeypatch)
+    assert await call(address, "CONFIG SET busy-reply-threshold 1") == b"OK"
+    replies = {}
+
+    async def send(name, command) -> None:
+        replies[name] = await call(address, command)
+
+    async with trio.open_nursery() as clients:
+        clients.start_soon(send, "script", "EVAL_RO while(true)do--[[]]end 0")
+        await waiting.until(is_halted)
+        clients.start_soon(send, "abort", "SHUTDOWN ABORT")
+        await waiting.until(
+            lambda: "abort" in replies or any(each.blocked for each in node.pump.sessions.values())
+        )
+        assert await call(address, "SCRIPT KILL") == b"OK"
+
+    assert replies["abort"] == b"OK"
+    assert await call(address, "SET k 1") == b"OK"
 
 
 class Replica:
