@@ -104,8 +104,9 @@ def voters_without(member_id: str, topology: Topology) -> tuple[str, ...] | None
             for member in members.values()
             if member.status == "alive" and member.id not in kept and member.id != member_id
         ]
-        if others:
-            kept.append(min(others, key=_rank).id)
+        able = [member for member in others if member.may_vote]
+        if able or (others and not kept):
+            kept.append(min(able or others, key=_rank).id)
         elif kept:
             kept.remove(max(kept, key=lambda voter: _rank_of(members.get(voter))))
     return tuple(sorted(kept))
@@ -116,7 +117,7 @@ def _rank(member: MemberView) -> tuple[bool, int, str]:
     return member.kind != "router", member.started_ms, member.id
 
 
-def _rank_of(member: MemberView | None) -> tuple[bool, tuple[bool, int, str]]:
+def _rank_of(member: MemberView | None) -> tuple[bool, bool, tuple[bool, int, str]]:
     if member is None:
-        return True, (True, 0, "")
-    return not member.usable, _rank(member)
+        return True, True, (True, 0, "")
+    return not member.usable, not member.may_vote, _rank(member)

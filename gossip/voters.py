@@ -73,24 +73,40 @@ def next_voters(
     """
     if current.joining:
         return current.joining  # a change in progress must finish first
+    if not _has_majority(current.voters, members):
+        return None  # no change could be decided
+
     gone = {
         member_id
         for member_id in current.voters
         if member_id in spare
         or _is_gone(members.get(member_id), dead_since_ms.get(member_id), now_ms, policy)
     }
-    present = [voter for voter in current.voters if voter in members and members[voter].usable]
-    if 2 * len(present) <= len(current.voters):
-        return None  # without a majority no change could be decided
     if all(voter in members and members[voter].status == "alive" for voter in current.voters):
         # Only then, because the others could be left with a majority of voters that are down.
         gone.update(voter for voter in current.voters if not members[voter].may_vote)
-    kept = [voter for voter in current.voters if voter not in gone]
     candidates = [
         members[member_id]
         for member_id in sorted(members)
         if _is_candidate(members[member_id], current) and member_id not in spare
     ]
+
+    chosen = _best_set(members, current, gone, candidates, policy)
+    return chosen if chosen and _has_majority(chosen, members) else None
+
+
+def _has_majority(voters: Collection[str], members: Mapping[str, MemberView]) -> bool:
+    return 2 * sum(voter in members and members[voter].usable for voter in voters) > len(voters)
+
+
+def _best_set(
+    members: Mapping[str, MemberView],
+    current: VoterSet,
+    gone: Collection[str],
+    candidates: list[MemberView],
+    policy: VoterPolicy,
+) -> tuple[str, ...] | None:
+    kept = [voter for voter in current.voters if voter not in gone]
     if not kept and not candidates:
         return None
     size = _odd_at_most(min(policy.wanted, len(kept) + len(candidates)))
@@ -198,8 +214,9 @@ def _next_to_join(pool: list[MemberView], load: _Load) -> MemberView:
 
 
 def _next_to_go(among: list[str], members: Mapping[str, MemberView], load: _Load) -> str:
-    """The voter to drop: a dead one first, then from where the most voters are, then a node."""
-    return max(
-        (members[voter] for voter in among),
-        key=lambda member: (not member.usable, load.beside(member), member.kind != "router", member.id),
-    ).id
+    """The voter to drop: a dead one, one that may not vote, one from where the most voters are, a node."""
+
+    def rank(member: MemberView) -> tuple[object, ...]:
+        return not member.usable, not member.may_vote, load.beside(member), member.kind != "router", member.id
+
+    return max((members[voter] for voter in among), key=rank).id

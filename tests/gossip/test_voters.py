@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from gossip.topology import MemberView
+from gossip.removal import voters_without
+from gossip.topology import MemberView, Topology
 from gossip.vote_handover import voters_after_stop
 from gossip.voters import VoterPolicy, next_voters
 from gossip.votes import VOTERS_MAX, VoterSet
@@ -207,6 +208,32 @@ def test_a_router_keeps_its_vote_while_another_voter_may_be_down(kinds: list[str
     voters = tuple(members)[: 5 if len(members) >= 5 else 3]
     chosen = next_voters(members, VoterSet(1, voters), {"m0": 0}, 1, POLICY)
     assert set(voters) <= set(chosen or voters)
+
+
+KINDS = st.sampled_from(["", ":dead", ":router", ":router:further"])
+
+
+@given(st.lists(KINDS, min_size=4, max_size=6), st.sets(st.sampled_from(["m1", "m2", "m3"])))
+@example(["", "", ":dead", ":dead"], {"m1", "m2"})
+def test_no_chosen_set_lacks_a_running_majority(kinds: list[str], spare: set[str]) -> None:
+    members = cast(" ".join(f"m{number}{kind}" for number, kind in enumerate(["", *kinds])))
+    chosen = next_voters(members, VoterSet(1, tuple(members)[:5]), {}, 0, POLICY, spare)
+    assert chosen is None or 2 * sum(members[each].usable for each in chosen) > len(chosen)
+
+
+def test_a_set_that_shrinks_keeps_a_member_that_may_vote() -> None:
+    members = cast("a b:dead s:router:further")
+    assert next_voters(members, VoterSet(1, ("a", "b", "s")), {"b": 0}, 5000, POLICY) == ("a",)
+
+
+@given(st.lists(KINDS, min_size=2, max_size=6), st.sampled_from([1, 3]))
+def test_a_removal_gives_no_vote_to_a_router_that_may_not_vote(kinds: list[str], count: int) -> None:
+    members = cast(" ".join([*(f"m{number}{kind}" for number, kind in enumerate(["", *kinds])), "node"]))
+    voters = tuple(members)[:count]
+    topology = Topology.build(
+        version=1, cluster_id="c", members=members, shards={}, ranges=(), voter_set=VoterSet(1, voters)
+    )
+    assert all(members[each].may_vote or each in voters for each in voters_without("m0", topology))
 
 
 def test_a_stopping_voter_hands_nothing_to_a_router_that_may_not_vote() -> None:
