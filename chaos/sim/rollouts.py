@@ -23,6 +23,7 @@ from chaos.sim.run import DRAIN_MS
 from chaos.sim.scenario import draw_from
 from node.cluster.election import ElectionState
 from node.cluster.manual_failover import fail_over
+from node.engine.requests.gate import Gate
 from node.lifecycle.graceful_shutdown import Departure
 
 ROUTINES: Final = ("fewer-routers", "drain", "wrong-image", "rollout", "all-but-one-copy", "rollback")
@@ -34,6 +35,11 @@ AWAY_MS: Final = 2_500  # outlasts every lease
 WRITE_GAP_MS: Final = 900  # less than a lease: no routine may wait for one to expire
 RETURN_MS: Final = 15_000
 POLL_INTERVAL_MS: Final = 20
+
+
+def _check_answered(gate: Gate) -> None:
+    if not gate.settled:
+        raise Violation("routine: the primary has exited with writes that have run and have no reply")
 
 
 class Rollouts:
@@ -145,8 +151,38 @@ class Rollouts:
         primary.later(delay_ms, partial(self._terminate, primary))
         self._wait("the exit", lambda: not primary.alive, STOP_MS)
 
-        if not gate.settled:
-            raise Violation("routine: the primary has exited with writes that have run and have no reply")
+        _check_answered(gate)
+
+    def kill_replica_then_stop_primary(self, delay_ms: int) -> None:
+        """A replica of the first shard is killed, and its primary stops `delay_ms` later."""
+        self._start_clients()
+        primary, replica, *_ = self._first_shard()
+        gate = primary.node.engine.gate
+
+        replica.later(0, partial(self.cluster.kill, replica.machine))
+        primary.later(delay_ms, partial(self._terminate, primary))
+        self._wait("the exit", lambda: not primary.alive, STOP_MS)
+
+        _check_answered(gate)
+
+    def stop_joining_replica(self, delay_ms: int) -> None:
+        """A replica returns with a new disk while writes are refused, and stops during the vote on it."""
+        primary, replica, *_ = self._first_shard()
+        durability = primary.node.cluster.durability
+        self._stop([replica.machine], 0)
+        self._start_clients(gap_ms=4 * RETURN_MS)
+        self.events.run_until(self.events.now_ms + RETURN_MS)
+
+        self.cluster.restart(replica.machine, lose_disk=True)
+        joining = replica.machine.process
+        assert joining is not None
+        self._wait(
+            "the vote", lambda: joining.id in durability.required_copies, RETURN_MS, poll_interval_ms=1
+        )
+        joining.later(delay_ms, partial(self._terminate, joining))
+
+        self.events.run_until(self.events.now_ms + RETURN_MS)
+        self._check_clients()
 
     def stop_copies_in_turn(self, primary_turn: int, gap_ms: int) -> None:
         """The first shard's copies stop `gap_ms` apart. None may exit with a write unanswered."""
@@ -270,8 +306,8 @@ class Rollouts:
         self.events.run_until(self.events.now_ms + AWAY_MS)
         self._check_clients()
 
-    def _start_clients(self) -> None:
-        gap_ms = WRITE_GAP_MS + (0 if self.cluster.durability == "async" else self._overdue_ms)
+    def _start_clients(self, gap_ms: int = WRITE_GAP_MS) -> None:
+        gap_ms += 0 if self.cluster.durability == "async" else self._overdue_ms
         clients = {"count": 3, "rest_ms": [10, 30], "write_gap_ms_max": gap_ms}
         if self.cluster.durability != "async":
             clients["patience_ms"] = [RETURN_MS, RETURN_MS]  # or they would leave before a late UNKNOWN

@@ -124,6 +124,11 @@ class Durability:
         return self._in_sync.fallen_behind
 
     @property
+    def required_copies(self) -> frozenset[str]:
+        """The replicas for which each commit waits, even before the vote on them; none unless we lead."""
+        return frozenset() if self._in_sync is None else self._in_sync.required
+
+    @property
     def in_sync_count(self) -> int:
         """The size of the decided set, which gossip may not show yet; 0 unless we lead."""
         return len(self._shard.in_sync)
@@ -300,16 +305,21 @@ class Durability:
         is_missed = in_sync.quorum and (are_too_few or bool(self._stopped))
         is_back = not in_sync.quorum or (can_confirm and are_enough and not self._stopped)
 
+        if self.write_refusal is None:
+            may_begin = self._absent_since_ms is None
+        else:  # the refusal ends when a replica enters the set, even if it has stopped during that vote
+            may_begin = can_confirm and not self._holds_writes
+
         if is_back:
             self._hold_writes(False)
             self._absent_since_ms = None
+        elif is_missed and may_begin:
+            self._absent_since_ms = now_ms
+            self._hold_writes(True)
         elif self._absent_since_ms is not None:
             limit_ms = max(in_sync.bound_ms, absent_copy_ms(self._config.integer("router-timeout-ms")))
             if now_ms - self._absent_since_ms >= limit_ms:
                 self._hold_writes(False)
-        elif is_missed and self.write_refusal is None:
-            self._absent_since_ms = now_ms
-            self._hold_writes(True)
         self._abandoned_ms = SPARE_ABANDONED_MS if can_confirm and are_enough else ABANDONED_MS
 
     def _hold_writes(self, holds: bool) -> None:

@@ -149,6 +149,9 @@ class Departure:
             await self._hand_over(role)
         if not replication.is_replica:
             await self._drain()
+            # A replica that has just crashed must be voted out before the last writes get their replies.
+            while role is not None and role.durability.expects_commit:
+                await self._pause(POLL_INTERVAL_MS)
             for member in self._absent():
                 log.warning("replica %s is not connected, and may lack the last writes", member.id)
 

@@ -62,6 +62,18 @@ def test_the_copies_may_stop_in_any_order(primary_turn, keeps_votes, write_quoru
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("delay_ms", [20, 200, 450])
+def test_a_primary_that_stops_answers_the_writes_that_wait_for_a_crashed_replica(delay_ms) -> None:
+    Rollouts(1, (1, 1, 5), durability="quorum").kill_replica_then_stop_primary(delay_ms)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("delay_ms", [0, 5, 30])
+def test_a_replica_that_stops_while_it_joins_lets_no_write_run(delay_ms) -> None:
+    Rollouts(1, (1, 1, 1), durability="quorum", write_quorum=2).stop_joining_replica(delay_ms)
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("overdue_ms", [500, 8_000])
 def test_a_handover_waits_until_a_silent_replica_is_out_of_the_set(overdue_ms) -> None:
     Rollouts(1, (1, 2, 2), durability="quorum", write_quorum=2, overdue_ms=overdue_ms).cut_off_bystander()
