@@ -129,10 +129,7 @@ class MemoryKeeper:
                 self._lift_limits()
             return
 
-        if self._replication is not None:
-            replica_count = len(self._replication.feeder.source.replicas)
-            budget.local_replica_count = min(replica_count, self._node_count - 1)
-
+        self._count_local_replicas(budget)
         usage = self._measure()
         taken: set[Step] = set()
         loading = self._replication is not None and self._replication.copy.is_syncing
@@ -158,6 +155,11 @@ class MemoryKeeper:
         self._apply(budget.limits(usage, is_copying=is_replica or self._engine.loading), usage)
         if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
             self._pause.cancel()
+
+    def _count_local_replicas(self, budget: Budget) -> None:
+        if self._replication is not None:
+            replica_count = len(self._replication.feeder.source.replicas)
+            budget.local_replica_count = min(replica_count, self._node_count - 1)
 
     def _report_evictions(self, budget: Budget, usage: Usage) -> None:
         """Takes all keys to have the same size. Evictions for a shortage do not count."""
@@ -386,6 +388,7 @@ class MemoryKeeper:
     def _review_script(self, stored_bytes: int, stream_bytes: int, given_bytes: int) -> None:
         """Recomputes the limits of a running script. No step may free memory in the middle of it."""
         if (budget := self.budget) is not None:
+            self._count_local_replicas(budget)  # one may have attached since the last check
             measured = self._measure()
             usage = budget.after_script(measured, stored_bytes, stream_bytes, given_bytes)
             evictor = self._engine.evictor

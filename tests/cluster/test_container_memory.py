@@ -4,7 +4,7 @@ import random
 import shutil
 import subprocess
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from itertools import permutations
 from pathlib import Path
 
@@ -234,20 +234,36 @@ def has_caught_up(drop_in):
     return len(offsets) == 1
 
 
-@pytest.mark.parametrize("script", GREEDY_SCRIPTS, ids=range(len(GREEDY_SCRIPTS)))
-def test_a_proven_script_cannot_make_the_kernel_kill_its_node(drop_in, script):
-    """Such a node could not tell its router, which would let a retry through to the last copy."""
+@contextmanager
+def surviving(drop_in):
+    """Runs the drop-in in a real container. The block must make the kernel kill nothing."""
     with real_container(400) as group:
         done = drop_in.up_in(group)
         assert done.returncode == 0, done.stderr
         try:
             drop_in.client.set("kept", 1)
-            drop_in.client.eval(script, 1, "grown", 1)
-            with suppress(redis.ResponseError):  # it may be refused
-                drop_in.client.eval(script, 1, "grown", 500)
-
+            yield
             assert drop_in.client.get("kept") == b"1"
             wait_until(lambda: has_caught_up(drop_in), "the replica has caught up")
         finally:
             kill_leftovers(drop_in.directory)
         assert kill_count(group) == 0
+
+
+@pytest.mark.parametrize("script", GREEDY_SCRIPTS, ids=range(len(GREEDY_SCRIPTS)))
+def test_a_proven_script_cannot_make_the_kernel_kill_its_node(drop_in, script):
+    """Such a node could not tell its router, which would let a retry through to the last copy."""
+    with surviving(drop_in):
+        drop_in.client.eval(script, 1, "grown", 1)
+        with suppress(redis.ResponseError):  # it may be refused
+            drop_in.client.eval(script, 1, "grown", 500)
+
+
+@pytest.mark.parametrize(("script_count", "key_count"), [(200, 200), (600, 600), (600, 1)])
+def test_a_transaction_of_small_scripts_cannot_either(drop_in, script_count, key_count):
+    with surviving(drop_in):
+        transaction = drop_in.client.pipeline()
+        for number in range(script_count):
+            transaction.eval("redis.call('SET', KEYS[1], string.rep('x', 5e5))", 1, number % key_count)
+            transaction.incr("between")
+        assert transaction.execute(raise_on_error=False)[:2] == [None, 1]

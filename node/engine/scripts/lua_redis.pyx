@@ -13,6 +13,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcpy, strlen
 
 from node.engine.memory.buf cimport buf_reserve
+from node.engine.memory.resident cimport begin_unit, unit
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.frame cimport Frame
@@ -58,9 +59,6 @@ cdef enum:
 cdef const char *BROKE = b"Python has raised"  # a sentinel, compared by address
 
 # One script runs at a time.
-cdef int64_t first_held_bytes = 0  # of the heap, before its first write
-cdef int64_t first_offset = 0
-cdef int64_t reviewed_bytes = 0  # the heap plus the stream, when its limits were last computed
 cdef size_t reviewed_lua_bytes = 0
 
 cdef LuaApi lua
@@ -361,13 +359,10 @@ cdef int _perform(Machine *machine, int argc) except -1:
 # Lua, the heap and the backlog may each take the free memory until the next check, and one script can fill all three.
 # So a command must know what Lua has taken before it, and Lua must know what the command has taken.
 cdef int _run_within_budget(Frame frame, Span *argv, int argc, size_t lua_bytes) except -1:
-    global first_held_bytes, first_offset, reviewed_bytes
     cdef int64_t given_bytes = 0
     cdef int index
-    if not frame.wrote:
-        first_held_bytes = _held_bytes(frame)
-        first_offset = _offset(frame)
-        reviewed_bytes = first_held_bytes + first_offset
+    if not frame.wrote and not frame.caller.running_script_or_multi:
+        begin_unit(_held_bytes(frame), _offset(frame))
 
     for index in range(argc):
         given_bytes += argv[index].len_bytes
@@ -376,7 +371,7 @@ cdef int _run_within_budget(Frame frame, Span *argv, int argc, size_t lua_bytes)
 
     frame.run(argv, argc)
 
-    if given_bytes >= REVIEW_STEP_BYTES or _held_bytes(frame) + _offset(frame) - reviewed_bytes >= REVIEW_STEP_BYTES:
+    if given_bytes >= REVIEW_STEP_BYTES or _held_bytes(frame) + _offset(frame) - unit.reviewed_bytes >= REVIEW_STEP_BYTES:
         _review(frame, 0)
     return 0
 
@@ -390,10 +385,9 @@ cdef inline int64_t _offset(Frame frame) noexcept:
 
 
 cdef int _review(Frame frame, int64_t given_bytes) except -1:
-    global reviewed_bytes
     cdef int64_t held_bytes = _held_bytes(frame), offset = _offset(frame)
-    reviewed_bytes = held_bytes + offset
-    review_script(max(held_bytes - first_held_bytes, 0), offset - first_offset, given_bytes)
+    unit.reviewed_bytes = held_bytes + offset
+    review_script(max(held_bytes - unit.first_held_bytes, 0), offset - unit.first_offset, given_bytes)
     return 0
 
 
