@@ -267,3 +267,13 @@ def test_a_transaction_of_small_scripts_cannot_either(drop_in, script_count, key
             transaction.eval("redis.call('SET', KEYS[1], string.rep('x', 5e5))", 1, number % key_count)
             transaction.incr("between")
         assert transaction.execute(raise_on_error=False)[:2] == [None, 1]
+
+
+def test_a_script_does_not_answer_for_the_plain_writes_of_its_transaction(drop_in):
+    with surviving(drop_in):
+        assert drop_in.client.wait(1, 20_000) == 1
+        transaction = drop_in.client.pipeline()
+        for number in range(300):
+            transaction.set(number, bytes(100_000))
+        transaction.eval("return redis.call('GET', KEYS[1])", 1, "kept").incr("kept").decr("kept")
+        assert transaction.execute()[-3:] == [b"1", 2, 1]

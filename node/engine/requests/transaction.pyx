@@ -9,7 +9,7 @@ from node.engine.data.hashes cimport hash_count, hash_members
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.checkpoints cimport checkpoint_quietly, progress
 from node.engine.memory.entry cimport ENCODING_OBJECT, TYPE_HASH, Entry, entry_encoding, entry_type
-from node.engine.memory.resident cimport begin_unit
+from node.engine.memory.resident cimport forget_written
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE, Call
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.registry cimport (
@@ -84,7 +84,7 @@ cdef class Transaction:
         cdef Py_ssize_t mark
         call.running_script_or_multi = True
         call.transaction_effects = EFFECTS_PENDING
-        begin_unit(<int64_t> call.keyspace.store.heap.held_bytes, <int64_t> call.engine.effects.offset)
+        forget_written()
         call.reply_array(len(self.queued))
         try:
             for words in self.queued:

@@ -13,7 +13,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcpy, strlen
 
 from node.engine.memory.buf cimport buf_reserve
-from node.engine.memory.resident cimport begin_unit, unit
+from node.engine.memory.resident cimport forget_written, written
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.frame cimport Frame
@@ -359,20 +359,23 @@ cdef int _perform(Machine *machine, int argc) except -1:
 # Lua, the heap and the backlog may each take the free memory until the next check, and one script can fill all three.
 # So a command must know what Lua has taken before it, and Lua must know what the command has taken.
 cdef int _run_within_budget(Frame frame, Span *argv, int argc, size_t lua_bytes) except -1:
-    cdef int64_t given_bytes = 0
+    cdef int64_t given_bytes = 0, held_bytes, offset
     cdef int index
     if not frame.wrote and not frame.caller.running_script_or_multi:
-        begin_unit(_held_bytes(frame), _offset(frame))
+        forget_written()
 
     for index in range(argc):
         given_bytes += argv[index].len_bytes
     if given_bytes >= REVIEW_STEP_BYTES or lua_bytes >= reviewed_lua_bytes + REVIEW_STEP_BYTES:
-        _review(frame, given_bytes)
+        _review(given_bytes)
 
+    held_bytes, offset = _held_bytes(frame), _offset(frame)
     frame.run(argv, argc)
+    written.stored_bytes += _held_bytes(frame) - held_bytes
+    written.stream_bytes += _offset(frame) - offset
 
-    if given_bytes >= REVIEW_STEP_BYTES or _held_bytes(frame) + _offset(frame) - unit.reviewed_bytes >= REVIEW_STEP_BYTES:
-        _review(frame, 0)
+    if max(given_bytes, written.stored_bytes + written.stream_bytes - written.reviewed_bytes) >= REVIEW_STEP_BYTES:
+        _review(0)
     return 0
 
 
@@ -384,10 +387,9 @@ cdef inline int64_t _offset(Frame frame) noexcept:
     return <int64_t> frame.session.engine.effects.offset
 
 
-cdef int _review(Frame frame, int64_t given_bytes) except -1:
-    cdef int64_t held_bytes = _held_bytes(frame), offset = _offset(frame)
-    unit.reviewed_bytes = held_bytes + offset
-    review_script(max(held_bytes - unit.first_held_bytes, 0), offset - unit.first_offset, given_bytes)
+cdef int _review(int64_t given_bytes) except -1:
+    written.reviewed_bytes = written.stored_bytes + written.stream_bytes
+    review_script(max(written.stored_bytes, 0), written.stream_bytes, given_bytes)
     return 0
 
 
