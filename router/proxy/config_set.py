@@ -160,19 +160,31 @@ def _is_shared(pair: tuple[str, str]) -> bool:
 async def set_everywhere(router: ProcessContext, login: Login, pairs: list[tuple[str, str]]) -> None:
     """Sets parameters on all running members, until they restart. Raises SetError."""
     assert router.cluster is not None
+    cluster = router.cluster
     router.config.set_many(pairs)
     failures: list[str] = []
 
     async def send(member: MemberView) -> None:
-        try:
-            await (set_at_process if member.kind == "router" else config_set)(member_address(member), pairs)
-        except Refused as error:
-            failures.append(str(error))
+        set_there = set_at_process if member.kind == "router" else config_set
+        async with trio.open_nursery() as nursery:
+            if not member.may_vote:  # an application's host may just have been switched off
+                nursery.start_soon(give_up_when_dead, member.id, nursery.cancel_scope)
+            try:
+                await set_there(member_address(member), pairs)
+            except Refused as error:
+                failures.append(str(error))
+            nursery.cancel_scope.cancel()
+
+    async def give_up_when_dead(member_id: str, sending: trio.CancelScope) -> None:
+        topology = cluster.topology
+        while member_id in topology.members and topology.members[member_id].usable:
+            topology = await cluster.service.wait_changed(topology.version)
+        sending.cancel()
 
     with acting_as(login):
         async with trio.open_nursery() as nursery:
-            for member in router.cluster.topology.members.values():
-                if member.status == "alive" and member.id != router.cluster.id:
+            for member in cluster.topology.members.values():
+                if member.status == "alive" and member.id != cluster.id:
                     nursery.start_soon(send, member)
     if failures:
         raise SetError(pairs[0][0], min(failures))
