@@ -24,6 +24,9 @@ RELEASE_SEED = 1
 TIMED = "alone or failure_detection"
 IN_THE_GATE = Pytest("gate", "test", f"gate or not (extended or long or {TIMED})")  # what .ci/run runs
 
+_DOCUMENTS_AND_CI = ("docs", "*.md", ".ci", ".github")
+_RECIPES = ("README.md", "docs/start", "docs/operate")  # tests run their commands word for word
+
 # pytest finds these files only by their names.
 _API_SEQUENCES = "tests/manage/sequences/long_runs.py"
 _ENABLE_CLUSTER = "tests/cluster/walk_enable_cluster.py"
@@ -42,7 +45,7 @@ def nightly_parts(seed: int) -> list[Part]:
 def _parts(seed: int) -> list[Part]:
     return [
         _part("reach", 1, _reach()),
-        _part("gate", 15, Command("gate", ".ci/run", follows_tests=True)),
+        _part("gate", 15, Command("gate", ".ci/run", follows_tests=True, reads=_DOCUMENTS_AND_CI)),
         _part("failed-seeds", 20, *_failed_seeds()),
         *_tests_beyond_the_gate(),
         *_random_runs(seed),
@@ -83,7 +86,8 @@ def _failed_seeds() -> list[Step]:
 
 
 def _tests_beyond_the_gate() -> list[Part]:
-    own_kernel = make("long", "-q", "--strict-skips", "tests/cluster/test_group_in_a_cut.py")
+    cuts = "tests/cluster/test_group_in_a_cut.py"
+    own_kernel = make("long", "-q", "--strict-skips", cuts)
     return [
         _part("extended", 20, Pytest("extended", "long", f"extended and not (gate or long or {TIMED})")),
         *_shares(Pytest("long", "long", f"long and not ({TIMED})"), count=4, minutes=20),
@@ -91,7 +95,7 @@ def _tests_beyond_the_gate() -> list[Part]:
             "timed",
             15,
             Pytest("timed-plain", "long", TIMED),
-            Command("own-kernel", f"GRAPEVINE_OWN_KERNEL=1 {own_kernel}"),
+            Command("own-kernel", f"GRAPEVINE_OWN_KERNEL=1 {own_kernel}", reads=(cuts,)),
         ),
         _part(
             "sanitizers",
@@ -105,7 +109,12 @@ def _tests_beyond_the_gate() -> list[Part]:
 def _random_runs(seed: int) -> list[Part]:
     things = ("keys,blocked,watching", "keys-elsewhere,subscribed,databases", "idle,tracking", "shards")
     sweep = f".venv/bin/python -m tests.nightly.growth --seed {seed}"
-    growth = [Command(f"growth-{each.partition(',')[0]}", f"{sweep} --things {each}") for each in things]
+    growth = [
+        Command(
+            f"growth-{each.partition(',')[0]}", f"{sweep} --things {each}", reads=("tests/nightly/growth.py",)
+        )
+        for each in things
+    ]
     lifecycle = f"{GRAPEVINE} chaos lifecycle --seed {seed} --shrink-minutes 0"
     scripts = [Command(who, f"{lifecycle} --{who} --minutes 5", Run.BOTH) for who in ("owner", "operator")]
 
@@ -141,8 +150,18 @@ def _searches_on_one_core(seed: int) -> list[Step]:
         Command("swarm", f"{simulator} swarm --count 30 --safety-ms 10000", Run.BOTH),
         Command("swarm-hiccups", f"{simulator} swarm-hiccups --count 50 --safety-ms 15000", Run.BOTH),
         Pytest("fuzz", "sanitize", "seeded", ("tests/fuzz",), Run.NIGHTLY, seed),
-        Command("sequences-halts", f"GRAPEVINE_DEBUG_HALTS=1 GRAPEVINE_DEBUG_TIERING=1 {oracle}", Run.BOTH),
-        Command("sequences-compressed", f"GRAPEVINE_DEBUG_COMPRESSION=1 {oracle}", Run.BOTH),
+        Command(
+            "sequences-halts",
+            f"GRAPEVINE_DEBUG_HALTS=1 GRAPEVINE_DEBUG_TIERING=1 {oracle}",
+            Run.BOTH,
+            reads=("tests/support",),
+        ),
+        Command(
+            "sequences-compressed",
+            f"GRAPEVINE_DEBUG_COMPRESSION=1 {oracle}",
+            Run.BOTH,
+            reads=("tests/support",),
+        ),
         mutants("mutants-changed", f"--since={LAST_RELEASE}"),
         mutants("mutants-sample", "--sample=10"),
     ]
@@ -152,7 +171,7 @@ def _surroundings() -> list[Part]:
     # These two files set up several machines for each test, so each takes as long as all others.
     keywords = ("test_applications.py", "test_page.py", "not (test_applications.py or test_page.py)")
     machines = [
-        Pytest(f"machines-{at}", "machines", "machines", ("tests/machines",), keyword=keyword)
+        Pytest(f"machines-{at}", "machines", "machines", ("tests/machines",), keyword=keyword, reads=_RECIPES)
         for at, keyword in enumerate(keywords, 1)
     ]
     return [
@@ -171,12 +190,14 @@ def _surroundings() -> list[Part]:
 
 def _frameworks() -> list[Part]:
     jobs = [
-        Command(f"frameworks-{mode}", make("frameworks", "--on", mode))
+        Command(f"frameworks-{mode}", make("frameworks", "--on", mode), reads=("tests/frameworks",))
         for mode in MODES
         if "peer" not in mode
     ]
     hiccups = [
-        Command(f"hiccups-{group}", make("frameworks", "hiccups", "--kinds", group))
+        Command(
+            f"hiccups-{group}", make("frameworks", "hiccups", "--kinds", group), reads=("tests/frameworks",)
+        )
         for group in ("short", "outages", "long", "machines")
     ]
     groups = [jobs[0::3], jobs[1::3], jobs[2::3], hiccups[:2], hiccups[2:]]
@@ -187,25 +208,31 @@ def _other_systems() -> list[Part]:
     """Each may have to compile the engine."""
     readme = ("tests/systems/test_readme.py",)
     steps: list[Step] = [
-        *(Pytest(name, "systems", "systems", readme, keyword=name) for name in ("debian-12", "debian-13")),
+        *(
+            Pytest(name, "systems", "systems", readme, keyword=name, reads=_RECIPES)
+            for name in ("debian-12", "debian-13")
+        ),
         Pytest("arm64", "arm64", "systems", ("tests/systems/test_arm64.py",)),
-        Pytest("image", "kubernetes", "kubernetes", ("tests/kubernetes/test_image.py",)),
-        Command("peer-versions", make("peerversions")),
+        Pytest("image", "kubernetes", "kubernetes", ("tests/kubernetes/test_image.py",), reads=_RECIPES),
+        Command("peer-versions", make("peerversions"), follows_tests=True),
     ]
+    lowest = Command("lowest", make("lowest"), reads=("tests/lowest_versions.py",))
+    pythons = Command("pythons", make("pythons"), reads=("tests/pythons.py",))
     return [
         *(_part(step.name, 20, step) for step in steps),
-        _part("python", 20, Command("lowest", make("lowest")), Command("pythons", make("pythons"))),
+        _part("python", 20, lowest, pythons),
     ]
 
 
 def _kubernetes() -> list[Part]:
     whole = Pytest("kubernetes", "kubernetes", "kubernetes", ("tests/kubernetes", "tests/manage"))
+    others = replace(whole, keyword="not (test_image.py or test_routines.py)", reads=_RECIPES)
     routines = [
         replace(whole, name=f"routines-{at}", paths=("tests/kubernetes/test_routines.py",), keyword=keyword)
         for at, keyword in enumerate(("one_zone", "not one_zone"), 1)
     ]
     return [
-        *_shares(replace(whole, keyword="not (test_image.py or test_routines.py)"), count=4, minutes=20),
+        *_shares(others, count=4, minutes=20),
         *(_part(step.name, 25, step) for step in routines),
     ]
 

@@ -22,19 +22,21 @@ class Code:
 
 def read_code(root: Path) -> Code:
     """The code in the git checkout at `root`, as it is now."""
+    commit = _git(root, "describe", "--always", "--dirty").strip()
+    return Code(commit, _digest(root, *_PRODUCT), _digest(root, "tests"))
 
-    def git(*words: str) -> str:
-        return subprocess.check_output(["git", *words], cwd=root, text=True)
 
-    def digest(*paths: str) -> str:
-        names = git("ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *paths)
-        total = hashlib.sha256()
-        for name in sorted(names.split("\0")):
-            if (root / name).is_file():
-                total.update(f"{name}\0".encode() + (root / name).read_bytes())
-        return total.hexdigest()[:8]
+def _git(root: Path, *words: str) -> str:
+    return subprocess.check_output(["git", *words], cwd=root, text=True)
 
-    return Code(git("describe", "--always", "--dirty").strip(), digest(*_PRODUCT), digest("tests"))
+
+def _digest(root: Path, *paths: str) -> str:
+    names = _git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *paths)
+    total = hashlib.sha256()
+    for name in sorted(names.split("\0")):
+        if (root / name).is_file():
+            total.update(f"{name}\0".encode() + (root / name).read_bytes())
+    return total.hexdigest()[:8]
 
 
 @dataclass
@@ -42,6 +44,7 @@ class Entry:
     """A step's tries since it last began afresh. `commits` has one for each digest of the product."""
 
     line: str
+    reads: str = ""  # a digest of the step's own files
     verdict: str = "not run"
     took_s: float = 0
     failures: int = 0
@@ -110,7 +113,8 @@ class Record:
     def _read(self, step: Step) -> Entry:
         file = self._directory / f"{step.name}.json"
         entry = Entry(**json.loads(file.read_text())) if file.exists() else None
-        return entry if entry and entry.line == step.line else Entry(step.line)
+        reads = _digest(self._root, *step.reads) if step.reads else ""
+        return entry if entry and (entry.line, entry.reads) == (step.line, reads) else Entry(step.line, reads)
 
     def _write(self, step: Step, entry: Entry) -> None:
         draft = self._directory / f"{step.name}.new"

@@ -70,6 +70,7 @@ class Command:
 
     Attributes:
         follows_tests: a change in tests/ outdates its pass.
+        reads: the files or folders beside the product whose change makes it begin afresh.
         is_repeatable: the seed decides what it finds, so a failure belongs in the file of failed seeds.
     """
 
@@ -77,6 +78,7 @@ class Command:
     line: str
     runs: Run = Run.RELEASE
     follows_tests: bool = False
+    reads: tuple[str, ...] = ()
     is_repeatable: bool = True
 
     def command(self, log: Path, left_s: float) -> str:
@@ -102,7 +104,7 @@ class Pytest:
         keyword: pytest's -k, with words of the tests' ids.
         share: only this share of the files, such as 2/3.
         time_share: the part of the remaining time in which tests may begin, up to 1. None: all tests run.
-        is_repeatable: as in `Command`.
+        is_repeatable, reads: as in `Command`.
     """
 
     name: str
@@ -116,6 +118,7 @@ class Pytest:
     options: tuple[str, ...] = ()
     time_share: float | None = None
     is_repeatable: bool = True
+    reads: tuple[str, ...] = ()
 
     follows_tests = True
 

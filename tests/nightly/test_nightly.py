@@ -153,6 +153,29 @@ async def test_a_pass_holds_for_one_command_and_one_product_code(checkout, logs)
     assert passed(keeps_older=True) == [good]
 
 
+async def test_a_change_of_the_files_that_a_step_reads_outdates_its_pass(checkout, logs):
+    step = Command("recipe", "true", reads=("README.md",))
+    await run_steps(logs, step, record=Record(logs, checkout))
+    assert Record(logs, checkout).has_passed(step)
+
+    (checkout / "README.md").write_text("make down")
+    assert not Record(logs, checkout, keeps_older=True).has_passed(step)
+
+
+def test_the_files_that_steps_read_exist():
+    assert all(any(ROOT.glob(path)) for step in steps_of(release_parts()) for path in step.reads)
+
+
+@pytest.mark.extended
+async def test_a_file_that_is_edited_during_its_run_runs_again(checkout, logs):
+    edits = "def test_a(): open(__file__, 'w').write('def test_a(): assert False')"
+    (checkout / "tests/test_a.py").write_text(edits)
+    step = Pytest("tests", "long", "")
+
+    assert (await run_steps(logs, step, record=Record(logs, checkout)))[0]
+    assert not (await run_steps(logs, step, record=Record(logs, checkout)))[0]
+
+
 @pytest.mark.extended
 async def test_a_step_resumes_with_the_files_that_have_not_passed(checkout, logs):
     async def counts():

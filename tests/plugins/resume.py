@@ -4,6 +4,7 @@
 and leaves out a file if it is unchanged and all its chosen tests are in the record.
 """
 
+import time
 import zlib
 from functools import cache
 from pathlib import Path
@@ -28,6 +29,7 @@ class Resume:
         self._record = record
         self._is_worker = hasattr(config, "workerinput")
         self._failed: set[str] = set()
+        self._began_s = time.time()
 
         record.touch()
         lines = config.workerinput["passed"] if self._is_worker else record.read_text().splitlines()
@@ -35,6 +37,10 @@ class Resume:
 
     def _line(self, test: str) -> str:
         return f"{_checksum(self._root / test.partition('::')[0])} {test}"
+
+    def _is_edited(self, test: str) -> bool:
+        """Whether the file has changed during this run. The code that has passed may then be the old one."""
+        return (self._root / test.partition("::")[0]).stat().st_mtime > self._began_s
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node) -> None:
@@ -57,7 +63,7 @@ class Resume:
             self._failed.add(line)
             others = [each for each in self._record.read_text().splitlines() if each != line]
             self._record.write_text("".join(f"{each}\n" for each in others))
-        elif report.when == "teardown" and line not in self._failed:
+        elif report.when == "teardown" and line not in self._failed and not self._is_edited(report.nodeid):
             with self._record.open("a") as record:
                 print(line, file=record)
 
