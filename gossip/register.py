@@ -172,6 +172,7 @@ class Registers:
         self._counter_reserved = 0
         self._next_id = 1
         self._unconfirmed: dict[str, int] = {}  # by register: our version that a minority may have accepted
+        self._read_ms: dict[str, int] = {}  # by register: when we last skipped the accept phase
         self._active: dict[str, Proposal] = {}
         self._waiting: dict[str, deque[Proposal]] = {}
         self._voter_change: VoterChange | None = None
@@ -322,6 +323,7 @@ class Registers:
             self._end(proposal, ChangeRefused("this member just joined another cluster"))
         self._voter_change = None
         self._unconfirmed.clear()
+        self._read_ms.clear()
         self.acceptor.ledgers.clear()
         self.acceptor.voter_set = voter_set
         self.decided = {VOTERS: voter_set.as_value()}
@@ -561,6 +563,7 @@ class Registers:
         outranks_ours = not proposal.gives_way and 0 < base.version < unconfirmed
         proposal.must_write |= outranks_ours
         proposal.must_write |= proposal.register == SLOTS_REGISTER and not proposal.gives_way
+        proposal.must_write |= self._repeats_read(proposal, now_ms)
         successor: Value | None
         try:
             successor = self._successor(proposal, base)
@@ -573,6 +576,7 @@ class Registers:
             # wait. Or a minority may hold our earlier attempt, which must not win after this refusal.
             successor, proposal.refusal = base, refusal
         if successor is None:
+            self._read_ms[proposal.register] = now_ms
             self._decide(proposal, base, now_ms)
             return
         if successor is not base and proposal.register != VOTERS:
@@ -582,6 +586,12 @@ class Registers:
         proposal.unknown = proposal.unknown or proposal.refusal is None
         accept = Accept(proposal.register, proposal.ballot, proposal.voter_set, successor)
         self._begin_phase(proposal, accept, now_ms)
+
+    def _repeats_read(self, proposal: Proposal, now_ms: int) -> bool:
+        """Only an accept ends a voter's reservation, so a series of reads would keep all others out."""
+        read_ms = self._read_ms.get(proposal.register)
+        is_recent = read_ms is not None and now_ms - read_ms < 2 * self.timing.round_timeout_ms
+        return is_recent and not proposal.gives_way
 
     def _is_news(self, register: str, value: Value) -> bool:
         """Whether `value` is newer than our decided one. Always False for the voter set."""
