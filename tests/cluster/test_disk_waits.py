@@ -140,7 +140,9 @@ def test_a_write_that_was_overtaken_leaves_no_old_reply_in_the_proxy(cluster, no
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_more_waiting_clients_than_lanes_take_turns(cluster, node):
+    """All lanes must open, one after the other, in the 10 s after which the node gives its disk up."""
     with ExitStack() as stack:
         links = [stack.enter_context(open_socket(cluster.router_port)) for _ in range(LANES_MAX + 10)]
         for link in links:

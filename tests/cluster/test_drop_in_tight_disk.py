@@ -2,14 +2,17 @@
 
 import os
 import socket
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
 import redis
 
+from client.ports import free_port
 from tests.cluster.two_versions import NEW, OLD, DropIn, needs_release
 from tests.node.persistence.bad_disks import fill, small_disk
 from tests.support.oracle import RedisServer
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
@@ -88,10 +91,18 @@ def test_a_tight_take_over_that_fails_leaves_redis_its_dump(server):
     save_with_redis(server)
     leave(server, 25)
 
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        options = ("--keep-dump-path", "--sentinel-port", taken.getsockname()[1])
-        with pytest.raises(AssertionError, match="own file is back"):
-            server.create(NEW, "shutdown-on-sigterm nosave", options=options)
+    port = free_port()
+    options = ("--keep-dump-path", "--sentinel-port", port)
+
+    with ThreadPoolExecutor() as pool:
+        start = pool.submit(server.create, NEW, "shutdown-on-sigterm nosave", options=options)
+        # The start has checked its ports by then, and the router opens this one only after the restore.
+        wait_until(lambda: any(server.home.glob("node-*")), "the node's directory")
+        with (
+            socket.create_server(("127.0.0.1", port)),
+            pytest.raises(AssertionError, match="own file is back"),
+        ):
+            start.result()
     assert [each.name for each in server.folder.glob("dump*")] == ["dump.rdb"]
 
 
