@@ -563,12 +563,14 @@ class Registers:
         outranks_ours = not proposal.gives_way and 0 < base.version < unconfirmed
         proposal.must_write |= outranks_ours
         proposal.must_write |= proposal.register == SLOTS_REGISTER and not proposal.gives_way
-        proposal.must_write |= self._repeats_read(proposal, now_ms)
+        is_repeated = base.version > 0 and self._repeats_read(proposal, now_ms)
+        proposal.must_write |= is_repeated
         successor: Value | None
         try:
             successor = self._successor(proposal, base)
         except ChangeRefused as refusal:
-            if not (outranks_ours or self._is_news(proposal.register, base)):
+            if not (outranks_ours or is_repeated or self._is_news(proposal.register, base)):
+                self._read_ms[proposal.register] = now_ms
                 self._fail(proposal, refusal, now_ms)
                 return
             # The register holds a newer value than we knew, and perhaps no member knows that it was accepted.
@@ -588,10 +590,10 @@ class Registers:
         self._begin_phase(proposal, accept, now_ms)
 
     def _repeats_read(self, proposal: Proposal, now_ms: int) -> bool:
-        """Only an accept ends a voter's reservation, so a series of reads would keep all others out."""
+        """Only an accept ends a voter's reservation, so repeated reads or refusals keep all others out."""
         read_ms = self._read_ms.get(proposal.register)
         is_recent = read_ms is not None and now_ms - read_ms < 2 * self.timing.round_timeout_ms
-        return is_recent and not proposal.gives_way
+        return is_recent and not proposal.gives_way and proposal.register != VOTERS
 
     def _is_news(self, register: str, value: Value) -> bool:
         """Whether `value` is newer than our decided one. Always False for the voter set."""

@@ -121,8 +121,7 @@ async def check_members(service: Service, revision: int, text: str | None) -> No
 async def _objection_of(member: MemberView, revision: int, text: str | None, *, may_lag: bool) -> str:
     """`may_lag`: it is asked again for a while, because a replica may not have applied the last FLUSHDB."""
     where = f"{member.host}:{member.port}"
-    may_be_off = not member.may_vote  # a router on an application's host
-    reason = "" if may_be_off else f"{where} does not answer, so it may have keys: try again"
+    reason = f"{where} does not answer, so it may have keys: try again"
     with trio.move_on_after(CHECK_MS / 1000):
         try:
             async with connect(member_address(member), CHECK_MS) as connection:
@@ -139,5 +138,5 @@ async def _objection_of(member: MemberView, revision: int, text: str | None, *, 
                             raise NoAnswer(f"it answers {other!r:.100}")
                     await trio.sleep(POLL_S)
         except NoAnswer as error:
-            return "" if may_be_off else f"cannot ask {where} for its keys ({error}): try again"
+            return f"cannot ask {where} for its keys ({error}): try again"
     return reason

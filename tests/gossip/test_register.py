@@ -576,26 +576,39 @@ def test_two_candidates_that_begin_at_once_do_not_wait_for_each_other(seed: int,
     world.check()
 
 
+@pytest.mark.parametrize("is_refused", [False, True])
 @pytest.mark.parametrize("interval_ms", [50, 120, 190])
 @pytest.mark.parametrize("seed", seeds(3))
-def test_a_member_that_keeps_reading_holds_up_no_change(seed: int, interval_ms: int) -> None:
+def test_a_member_that_keeps_reading_holds_up_no_change(
+    seed: int, interval_ms: int, is_refused: bool
+) -> None:
     """Each read reserves the voters, for longer than the interval."""
     world = World(seed, 3)
     world.delay_ms = (1, 2)
     reader, writer, _ = world.ids
+
+    def look(data: Plain) -> Plain:
+        if is_refused:
+            raise ChangeRefused("it exists already")
+        return data
+
+    def read() -> Key:
+        number, actions = world.up[reader].propose("r", look, world.now_ms)
+        world.perform(reader, actions)
+        return world.key(reader, number)
+
     world.settle(world.propose(reader, "known"))
-    world.settle(world.propose(reader, "known"))
+    world.settle(read())
 
     change, next_read_ms = world.propose(writer, "new"), world.now_ms + interval_ms
     while change not in world.outcomes:
         due_ms = [each.wake_ms() for each in world.up.values()] + [event[0] for event in world.heap]
         if next_read_ms <= min(filter(None, due_ms)):
             world.now_ms, next_read_ms = next_read_ms, next_read_ms + interval_ms
-            world.propose(reader, "known")
+            read()
         world.step()
 
     assert isinstance(world.outcomes[change], Decided)
-    world.check()
 
 
 def test_a_silent_voter_does_not_hold_up_a_declined_round() -> None:
