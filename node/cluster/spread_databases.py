@@ -100,7 +100,8 @@ async def check_members(service: Service, revision: int, text: str | None) -> No
 
     async def ask(member: MemberView) -> None:
         async with places:
-            if reason := await _objection_of(member, revision, text, may_lag=member.id not in primaries):
+            reason = await _objection_of(member, revision, text, may_lag=member.id not in primaries)
+            if reason and not await _is_switched_off(service, member):
                 reasons.append((member.id not in primaries, reason))
                 if member.id in primaries:
                     nursery.cancel_scope.cancel()
@@ -116,6 +117,16 @@ async def check_members(service: Service, revision: int, text: str | None) -> No
     primaries_now = {now.shards[each].primary for *_, each in now.ranges()}
     if topology.ranges() != now.ranges() or primaries != primaries_now:
         raise SetError(SETTING, "slots or primaries changed during the check: try again")
+
+
+async def _is_switched_off(service: Service, member: MemberView) -> bool:
+    """Whether this is a router on an application's host that has gone. Waits while gossip suspects it."""
+    if member.may_vote:
+        return False
+    topology = service.topology
+    while (now := topology.members.get(member.id)) is not None and now.status == "suspect":
+        topology = await service.wait_changed(topology.version)
+    return now is None or not now.usable
 
 
 async def _objection_of(member: MemberView, revision: int, text: str | None, *, may_lag: bool) -> str:

@@ -150,7 +150,8 @@ class Departure:
         if not replication.is_replica:
             await self._drain()
             # A replica that has just crashed must be voted out before the last writes get their replies.
-            while role is not None and self._engine.gate.waiting_count and role.durability.expects_commit:
+            holds_replies = self._engine.gate.waiting_count > 0
+            while holds_replies and role is not None and role.durability.expects_commit:
                 await self._pause(POLL_INTERVAL_MS)
             for member in self._absent():
                 log.warning("replica %s is not connected, and may lack the last writes", member.id)

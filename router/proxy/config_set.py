@@ -7,6 +7,7 @@ machine, and stay on the primaries. But under `grapevine up`, all processes shar
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -38,6 +39,8 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.context import ProcessContext
     from router.proxy.identity import Identity
+
+log = logging.getLogger("grapevine.router")
 
 NOT_FOR_PROXIES: Final = ("rename-command", "rename-commands", "tls-auth-clients-user")
 # The cluster cannot store these, but on the primaries alone they would be of no use.
@@ -179,6 +182,7 @@ async def set_everywhere(router: ProcessContext, login: Login, pairs: list[tuple
         topology = cluster.topology
         while member_id in topology.members and topology.members[member_id].usable:
             topology = await cluster.service.wait_changed(topology.version)
+        log.warning("router %s has gone, and misses the new %s", member_id, pairs[0][0])
         sending.cancel()
 
     with acting_as(login):
