@@ -236,8 +236,9 @@ def test_what_goes_wrong_leaves_nothing_behind(large: LocalCluster, tmp_path: Pa
     with saving(large, tmp_path / "full", preexec_fn=no_room) as process:
         _, said = process.communicate(timeout=60)
         assert process.returncode == 1
-        assert said.count("\n") == 1
-        assert "cannot write" in said
+        target, error = said.splitlines()
+        assert target.startswith("target: ")
+        assert "cannot write" in error
     assert sorted(path.name for path in tmp_path.iterdir()) == ["large"]
     save(large, tmp_path / "saved")  # nothing is held, nobody is busy
 
