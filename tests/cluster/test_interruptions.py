@@ -14,6 +14,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import redis
 import trio
 
 from chaos.lifecycle.interruption import HIT, Interruption
@@ -213,6 +214,11 @@ def test_down_kills_no_primary_that_it_cannot_ask(group, tmp_path, monkeypatch, 
     if trouble == "frozen":
         send_signal(key, signal.SIGSTOP)
     else:
+        alone.call("ACL", "SETUSER", "grapevine-member", ">new")
+        for port in (alone.router, *alone.nodes):
+            with redis.Redis(port=port) as member:
+                member.config_set("masterauth", "new")
+        alone.call("ACL", "SETUSER", "grapevine-member", "resetpass", ">new")
         alone.call("CONFIG", "SET", "requirepass", "new")
     # The launcher would kill it after 12 s.
     monkeypatch.setattr(shutdown, "LAUNCHER_MS", shutdown.LAST_MS + 14_000)
