@@ -79,13 +79,10 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
         (BY_ANY_NAME[name.lower()].name, value) for name, value in pairs_of(words[2:]) if _is_known(name)
     ]
     assert router.settings is not None
-    login = Login(shown(identity.name), shown(identity.password or b""))
-    if identity.password is None:  # the router acts for this client
-        login = router.users.member_login
     files = [pair for pair in pairs if pair[0] in TLS_FILES and router.users.siblings is not None]
     try:
         if own := [pair for pair in pairs if pair in files or _is_for_every_process(*pair)]:
-            await set_everywhere(router, login, own)
+            await _set_for(router, identity, own)
         await keep_for_restarts(router.config, files)
         if shared := list(filter(_is_shared, pairs)):
             refusal = (await router.settings.set(shared)).refusal
@@ -98,6 +95,21 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
         ) from None
     except (ChangeRefused, NoMajority) as error:
         raise CommandError(f"{Phrase.SET_HALFWAY} a failover may undo that: {error}") from None
+
+
+async def _set_for(router: ProcessContext, identity: Identity, pairs: list[tuple[str, str]]) -> None:
+    if identity.password is not None:
+        await set_everywhere(router, Login(shown(identity.name), shown(identity.password)), pairs)
+        return
+
+    # The router acts for this client. If the command corrects the members' login, only the new one works.
+    login = router.users.member_login
+    try:
+        await set_everywhere(router, login, pairs)
+    except SetError:
+        if router.users.member_login == login:
+            raise
+        await set_everywhere(router, router.users.member_login, pairs)
 
 
 def sets_databases(words: Sequence[bytes]) -> bool:
