@@ -9,6 +9,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.internal.conjecture import providers
 
+from client.login import log_in_as, present_login
 from client.ports import use_port_share
 
 pytest_plugins = [
@@ -104,3 +105,11 @@ def _short_collections() -> None:
     """Hides pytest's own millions of objects from the collector, whose pauses would upset timed tests."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _own_login():
+    """A command that runs in a test's process sets its login for all later connections."""
+    before = present_login()
+    yield
+    log_in_as(before)
