@@ -416,7 +416,7 @@ def test_a_replication_group_shows_its_databases(tmp_path: Path) -> None:
             page.do(name="key", change="edit", key="jobs", db=9, item="0", old="a", value="b")
             assert client.lrange("jobs", 0, -1) == [b"b"]
         assert page.ask("indexes?db=9")["indexes"] == []
-        assert [each["name"] for each in page.ask("users")["users"]] == ["default"]
+        assert [each["name"] for each in page.ask("users")["users"]] == ["default", "grapevine-member"]
         wait_until(lambda: page.ask("history")["shards"], "the history has begun")
     finally:
         grapevine("down", "--dir", str(tmp_path))
