@@ -21,7 +21,7 @@ network.
 A round that changes nothing may skip the accept phase. But then a value that only a minority accepted can
 still be decided later. So the unchanged value is rewritten where a caller relies on a change having failed:
 after our own unconfirmed change, for the slot map, which a primary reads after its predecessor, and in a
-repair read.
+repair read. It is also rewritten when a member repeats a read, because only an accept frees the voters.
 
 **A leftover** is an undecided value that should not win any more: the promotion of a candidate that has given
 up. Paxos lets a proposer build on *any* quorum of its promises. So a round that finds a leftover waits for a
@@ -565,6 +565,7 @@ class Registers:
         proposal.must_write |= proposal.register == SLOTS_REGISTER and not proposal.gives_way
         is_repeated = base.version > 0 and self._repeats_read(proposal, now_ms)
         proposal.must_write |= is_repeated
+
         successor: Value | None
         try:
             successor = self._successor(proposal, base)
@@ -577,10 +578,12 @@ class Registers:
             # Decide it first. Otherwise every retry would be refused, and the members that it affects would
             # wait. Or a minority may hold our earlier attempt, which must not win after this refusal.
             successor, proposal.refusal = base, refusal
+
         if successor is None:
             self._read_ms[proposal.register] = now_ms
             self._decide(proposal, base, now_ms)
             return
+
         if successor is not base and proposal.register != VOTERS:
             self._unconfirmed[proposal.register] = successor.version
         proposal.value = successor
