@@ -13,7 +13,6 @@ from deploy.operations.audit_entries import collect, merged
 from node.config.redis_conf import BY_ANY_NAME
 from node.recorders.audit_log import AuditLog, command_text
 
-_STATUSES: Final = {"NOAUTH": 401, "WRONGPASS": 401, "NOPERM": 403}
 _NO_FIELDS: Final = ("name", "sure", "typed", "db")
 
 
@@ -36,11 +35,7 @@ async def list_audit(own: AuditLog, members: Views, _arguments: Json) -> Json:
     """The latest entries of all members and of this console. Raises HttpRefusal if all members refuse."""
     lines, failures = await collect(members)
     if len(failures) == len(members):
-        raise min((HttpRefusal(_status_of(each), each) for each in failures), key=lambda each: each.status)
+        raise min(map(HttpRefusal.of_member, failures), key=lambda each: each.status)
     listed = {entry for _, is_router, entry in lines if is_router}  # a router shares its log with its console
     lines += [("console", True, entry) for entry in own.newest() if entry not in listed]
     return {"entries": merged(lines), "failures": failures}
-
-
-def _status_of(failure: str) -> int:
-    return next((status for word, status in _STATUSES.items() if word in failure), 502)

@@ -33,6 +33,8 @@ Work: TypeAlias = Callable[[LoginSession, Json], Awaitable[Json]]
 browser_address: ContextVar[str] = ContextVar("browser_address", default="")
 """The address that the present request came from."""
 
+_STATUSES: Final = {"NOAUTH": 401, "WRONGPASS": 401, "NOPERM": 403}
+
 
 class HttpRefusal(Exception):
     """A refused request, with its HTTP `status`."""
@@ -40,6 +42,12 @@ class HttpRefusal(Exception):
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
         self.status = status
+
+    @classmethod
+    def of_member(cls, failure: str) -> HttpRefusal:
+        """The refusal for a member's error or silence. Its status tells a login's fault from the member's."""
+        status = next((status for code, status in _STATUSES.items() if code in failure), 502)
+        return cls(status, failure)
 
 
 class Authentication:

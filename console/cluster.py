@@ -202,7 +202,7 @@ class ClusterPages:
         try:
             return {"backups": await self._cluster.backups(cached.members)}
         except actions.ActionFailed as error:
-            raise HttpRefusal(502, str(error)) from None
+            raise HttpRefusal.of_member(str(error)) from None
 
     async def _commands(self, _session: LoginSession, _arguments: Json) -> Json:
         return {"commands": command_box.hints()}

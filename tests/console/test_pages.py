@@ -250,6 +250,7 @@ def locked() -> Iterator[Page]:
         with server.connect() as wire:
             wire.call(b"ACL", b"SETUSER", b"ada", b"on", b">word", b"+@all", b"-config", b"~*")
             wire.call(b"ACL", b"SETUSER", b"reader", b"on", b">word", b"+@all", b"-client|list", b"%R~*")
+            wire.call(b"ACL", b"SETUSER", b"viewer", b"on", b">word", b"+@all", b"-@admin", b"%R~*")
             wire.call(b"CONFIG", b"SET", b"requirepass", b"word")
         words = [sys.executable, "-u", "-m", "deploy.cli", "console", "--port", str(server.port)]
         with AttachedProcess(words, cwd=HERE, stdout=subprocess.PIPE) as process:
@@ -278,6 +279,13 @@ def test_a_cluster_with_users_requires_a_login(locked: Page) -> None:
     denied = set(locked.state()["denied"])
     assert denied & {"get", "info", "set", "unlink", "client|list"} == {"set", "unlink", "client|list"}
     assert "NOPERM" in locked.ask("clients", status=403)["error"]
+
+
+@pytest.mark.parametrize("name", ["audit", "backups", "clients", "users"])
+def test_a_missing_right_is_not_reported_as_a_failed_member(locked: Page, name: str) -> None:
+    locked.ask("login", {"user": "viewer", "password": "word"})
+
+    assert "NOPERM" in locked.ask(name, status=403)["error"]
 
 
 def test_the_address_of_a_routers_console_is_printed(cluster: LocalCluster, page: Page) -> None:
