@@ -152,7 +152,7 @@ awsclients: ## run Terraform, the aws CLI and the Java and Go SDKs against grape
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -m aws_clients $(or $(ARGS),tests/manage/clients)
 
-console: ## test the console in Debian's Chromium (chromium, chromium-driver), and take its pictures for docs/
+console: ## test the console in Debian's Chromium (chromium, chromium-driver), and take its pictures in build/console
 	@sh deploy/prepare.sh test browser
 	@$(BIN)/python -m pytest -m "browser or not browser" $(or $(ARGS),tests/console)
 

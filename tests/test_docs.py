@@ -223,3 +223,10 @@ def test_the_page_on_extending_quotes_the_code_as_it_is() -> None:
     for name, quote in quotes:
         source = " ".join((ROOT / name).read_text().split())
         assert " ".join(quote.removesuffix("  # fmt: skip").split()) in source, name
+
+
+def test_the_consoles_pictures_are_small() -> None:
+    """Git keeps every version of them."""
+    sizes_bytes = [path.stat().st_size for path in (ROOT / "docs/console").glob("*.png")]
+
+    assert sum(sizes_bytes) / len(sizes_bytes) < 100_000

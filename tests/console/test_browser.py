@@ -1,5 +1,6 @@
-"""The page in Debian's Chromium: `make console`. The pictures that docs/operate/console.md shows are
-taken here.
+"""The page in Debian's Chromium: `make console`.
+
+It takes the manual's pictures, in build/console. After a change of the page, copy them to docs/console.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ webdriver = pytest.importorskip("selenium.webdriver", reason="make console insta
 
 pytestmark = [pytest.mark.slow, pytest.mark.browser]
 
-SCREENSHOTS = HERE / "docs" / "console"
+SCREENSHOTS = HERE / "build" / "console"
 HOSTILE = "<img src=x onerror=document.title='taken'>\u202e\x1b[31m"
 
 
@@ -179,8 +180,12 @@ class BrowserPage:
 
     def screenshot(self, name: str, width: int, height: int) -> None:
         self.resize(width, height)
-        SCREENSHOTS.mkdir(exist_ok=True)
-        self.browser.save_screenshot(str(SCREENSHOTS / f"{name}.png"))
+        self.browser.save_screenshot(picture_path(name))
+
+
+def picture_path(name: str) -> str:
+    SCREENSHOTS.mkdir(parents=True, exist_ok=True)
+    return str(SCREENSHOTS / f"{name}.png")
 
 
 @pytest.fixture
@@ -372,7 +377,7 @@ def test_a_failover_appears_with_its_timeline(cluster: LocalCluster, page: Brows
     page.colours("light")
     page.go("failovers")
     (story,) = page.find("#failover-list")
-    story.screenshot(str(SCREENSHOTS / "failovers.png"))
+    story.screenshot(picture_path("failovers"))
 
 
 def test_keys_and_values_cannot_inject_html(page: BrowserPage) -> None:
@@ -439,6 +444,7 @@ def test_a_viewer_gets_no_button_that_it_may_not_press(cluster: LocalCluster, pa
         page.go("clients")
         page.wait("#clients", "NOPERM")
         page.go("backups")
+        page.wait("#backups", "NOPERM")
         assert page.find("#back-up[hidden]")
     finally:
         page.browser.delete_all_cookies()
@@ -519,10 +525,6 @@ def test_a_manager_creates_and_deletes_a_cluster(manager: LocalManager, browser:
     page.fill(typed="pages")
     page.press("#ask .sure")
     wait_until(lambda: "pages" not in page.text("#clusters"), "it has gone", within_s=60)
-
-
-def test_pictures_are_small() -> None:
-    assert sum(path.stat().st_size for path in Path(SCREENSHOTS).glob("*.png")) < 800_000
 
 
 def test_an_operator_sees_what_is_on_disk(tmp_path: Path, browser: webdriver.Chrome) -> None:
@@ -615,7 +617,7 @@ def test_teams_see_what_their_memory_buys_and_make_a_namespace(
         page.colours("light")
         page.resize(390, 844)
         page.resize(1180, 760)
-        page.find("#forecast")[0].screenshot(str(SCREENSHOTS / "forecast.png"))
+        page.find("#forecast")[0].screenshot(picture_path("forecast"))
         page.go("namespaces")
         page.wait("#namespace-list", "job: · never evicted")
         page.resize(390, 844)
