@@ -285,7 +285,7 @@ class Recover(Event):
             async with trio.open_nursery() as nursery:
                 for node in survivors if interruption else ():
                     nursery.start_soon(_supervise, region, node)
-                await region.command("recover", *region.access, "--yes")
+                await region.command("recover", *region.access, "--yes", says_when_done="needs no recovery")
                 nursery.cancel_scope.cancel()
         await region.up()
 

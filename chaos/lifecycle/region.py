@@ -165,11 +165,19 @@ class Region:
         return f"status {status}: {' | '.join(lines[-3:])}" if status else ""
 
     async def command(
-        self, *words: str | int | Path, after_failure: Callable[[], Awaitable[None]] | None = None
+        self,
+        *words: str | int | Path,
+        after_failure: Callable[[], Awaitable[None]] | None = None,
+        says_when_done: str | None = None,
     ) -> None:
-        """Runs `grapevine WORDS`. Raises Failure if it crashes, or every attempt fails."""
+        """Runs `grapevine WORDS`. Raises Failure if it crashes, or every attempt fails.
+
+        Args:
+            says_when_done: the refusal that a repeat gets if the interrupted attempt had done all its work.
+        """
         for attempt in range(ATTEMPTS):
-            if not (said := await self.attempt(*words)):
+            said = await self.attempt(*words)
+            if not said or (attempt and says_when_done and says_when_done in said):
                 return
             os.write(1, f"    grapevine {words[0]} failed (attempt {attempt + 1}): {said}\n".encode())
             await trio.sleep(1)
