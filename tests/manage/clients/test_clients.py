@@ -1,6 +1,7 @@
 """Real tools against a real manager that checks signatures (`make awsclients`). A missing tool is skipped.
 
 Terraform downloads its provider, unless TF_CLI_ARGS_init=-plugin-dir=DIR names a copy.
+conda-forge's terraform-provider-aws has one in plugins/.
 """
 
 import json
