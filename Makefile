@@ -150,7 +150,7 @@ frameworks: ## run Celery, BullMQ, Jedis and others against Grapevine, some also
 
 awsclients: ## run Terraform, the aws CLI and the Java and Go SDKs against grapevine manage
 	$(PREPARE) test
-	@$(BIN)/python -m pytest -m aws_clients $(or $(ARGS),tests/manage/clients)
+	@$(BIN)/python -m pytest -m aws_clients -o faulthandler_timeout=3600 $(or $(ARGS),tests/manage/clients)
 
 console: ## test the console in Debian's Chromium (chromium, chromium-driver), and take its pictures in build/console
 	@sh deploy/prepare.sh test browser
