@@ -227,9 +227,10 @@ def _other_systems() -> list[Part]:
 def _kubernetes() -> list[Part]:
     whole = Pytest("kubernetes", "kubernetes", "kubernetes", ("tests/kubernetes", "tests/manage"))
     others = replace(whole, keyword="not (test_image.py or test_routines.py)", reads=_RECIPES)
+    # A step resumes only by whole files, so each layout is a step.
     routines = [
-        replace(whole, name=f"routines-{at}", paths=("tests/kubernetes/test_routines.py",), keyword=keyword)
-        for at, keyword in enumerate(("one_zone", "not one_zone"), 1)
+        replace(whole, name=f"routines-{at}", paths=("tests/kubernetes/test_routines.py",), keyword=layout)
+        for at, layout in enumerate(("drop_in", "one_zone", "three_zones", "group"), 1)
     ]
     return [
         *_shares(others, count=4, minutes=20),
