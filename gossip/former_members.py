@@ -1,7 +1,8 @@
 """Remembers the members that are no longer listed, because their machines may boot again at any time.
 
     removed   its record is the leave claim of removal.py. State exchanges carry it, so that a member that
-              joins years later still turns it away.
+              joins years later still turns it away. A member that has left by itself counts too, with its
+              own leave claim. It may return, but the old state file of another member cannot bring it back.
     lost      it was dead for so long that it was buried. It may return, or an operator may remove it.
 
 Both kinds are in the state file, and are limited by their number, not by a time.
@@ -20,6 +21,11 @@ REMOVED: Final = "left"
 LOST: Final = "dead"
 KEPT_MAX: Final = {REMOVED: 256, LOST: 64}
 """By status. A record takes about 100 bytes in each write of the state file."""
+
+
+def _order(record: MemberRecord) -> tuple[int, bool]:
+    """Of two records of one member, the greater is newer. A member leaves without a new incarnation."""
+    return record.incarnation, record.status == REMOVED
 
 
 class FormerMembers:
@@ -55,19 +61,22 @@ class FormerMembers:
         )
 
     def add(self, record: MemberRecord, now_ms: int) -> None:
-        """Keeps the record of an unlisted member, unless it is outdated or the member has left by itself."""
-        is_removed = record.status == REMOVED and record.incarnation >= LEAP
-        if not is_removed and record.status != LOST:
-            return
+        """Keeps the record of an unlisted member, unless it is outdated."""
         known = self._records.get(record.member)
-        if known is not None and known.incarnation >= record.incarnation:
+        if record.status not in KEPT_MAX or (known is not None and _order(known) >= _order(record)):
             return
+
         self._records[record.member] = record
         self._since_ms[record.member] = now_ms - record.dead_ms
         self.revision += 1
-        alike = [each.member for each in self.with_status(record.status)]
+
+        alike = self.with_status(record.status)
         if len(alike) > KEPT_MAX[record.status]:
-            self.discard(min(alike, key=self._since_ms.__getitem__))
+            self.discard(min(alike, key=self._worth).member)
+
+    def _worth(self, record: MemberRecord) -> tuple[bool, int]:
+        """A sort key. Pods that come and go must not push out a member that an operator has removed."""
+        return record.status == REMOVED and record.incarnation >= LEAP, self._since_ms[record.member]
 
     def discard(self, member: str) -> None:
         self._records.pop(member, None)

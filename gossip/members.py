@@ -347,7 +347,7 @@ class Members:
         changes: list[Change | None] = []
         member, incarnation = claim.member, claim.incarnation
         if status == "dead":
-            if incarnation >= self._incarnation_of(member):
+            if incarnation >= self._incarnation_of(member) and incarnation > self.former.removal_of(member):
                 claimed, is_new = Suspect(member, incarnation, accuser), member not in self._listed
                 changes.append(
                     self._happen(member, MemberEvent.EXCHANGED_DEAD, now_ms, claimed, meta=claim.meta)

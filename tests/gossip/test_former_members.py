@@ -28,15 +28,26 @@ def test_the_oldest_of_a_kind_goes_first_even_if_it_is_taught_again():
     assert former.with_status(LOST) == [record(999, LOST)]
 
 
+def test_members_that_leave_push_out_no_removed_one():
+    former, count = FormerMembers(), KEPT_MAX[REMOVED]
+    former.add(record(0), 0)
+    for number in range(1, count + 1):
+        former.add(record(number, incarnation=5), number)
+
+    assert former.with_status(REMOVED)[:2] == [record(0), record(2, incarnation=5)]
+
+
 def test_only_the_newest_record_counts_and_only_a_removal_bars():
     former, member = FormerMembers(), record(1).member
     for status, incarnation, barred, revision in [
-        (REMOVED, 5, -1, 0),  # it has left by itself
-        (LOST, 6, -1, 1),
-        (REMOVED, LEAP + 6, LEAP + 6, 2),
-        (REMOVED, LEAP + 6, LEAP + 6, 2),
-        (LOST, 7, LEAP + 6, 2),
-        (LOST, LEAP + 7, -1, 3),  # it was added again
+        (LOST, 5, -1, 1),
+        (REMOVED, 5, 5, 2),  # it has left by itself
+        (LOST, 5, 5, 2),
+        (LOST, 6, -1, 3),
+        (REMOVED, LEAP + 6, LEAP + 6, 4),
+        (REMOVED, LEAP + 6, LEAP + 6, 4),
+        (LOST, 7, LEAP + 6, 4),
+        (LOST, LEAP + 7, -1, 5),  # it was added again
     ]:
         former.add(record(1, status, incarnation), 0)
         assert (former.removal_of(member), former.revision) == (barred, revision)

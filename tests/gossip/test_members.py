@@ -299,3 +299,15 @@ def test_what_an_older_member_left_out_is_learned(newer: dict) -> None:
     # An incarnation says one thing otherwise, and refutes no suspicion of itself.
     assert in_state(MemberStatus.ALIVE).claim(Alive(M, 5, replace(meta(7001), tls_port=7100)), 2_000) is None
     assert in_state(MemberStatus.SUSPECT).claim(Alive(M, 5, whole), 2_000) is None
+
+
+@pytest.mark.parametrize("status", ["alive", "suspect", "dead"])
+def test_an_old_state_file_brings_back_no_member_that_has_left(status) -> None:
+    table = members()
+    table.exchanged("left", Alive(M, 5, meta()), A, 0)
+
+    table.exchanged(status, Alive(M, 5, meta()), B, 0)
+    assert table.get(M) is None
+
+    table.exchanged(status, Alive(M, 6, meta()), B, 0)  # it has returned
+    assert table.get(M).status.value == status
