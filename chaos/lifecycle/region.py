@@ -175,9 +175,11 @@ class Region:
         Args:
             says_when_done: the refusal that a repeat gets if the interrupted attempt had done all its work.
         """
+        earlier_hits = self.hits
         for attempt in range(ATTEMPTS):
+            was_interrupted = self.hits > earlier_hits
             said = await self.attempt(*words)
-            if not said or (attempt and says_when_done and says_when_done in said):
+            if not said or (was_interrupted and says_when_done and says_when_done in said):
                 return
             os.write(1, f"    grapevine {words[0]} failed (attempt {attempt + 1}): {said}\n".encode())
             await trio.sleep(1)
