@@ -21,7 +21,8 @@ network.
 A round that changes nothing may skip the accept phase. But then a value that only a minority accepted can
 still be decided later. So the unchanged value is rewritten where a caller relies on a change having failed:
 after our own unconfirmed change, for the slot map, which a primary reads after its predecessor, and in a
-repair read. It is also rewritten when a member repeats a read, because only an accept frees the voters.
+repair read. It is also rewritten when a member repeats a read or a refused change, because only an accept
+frees the voters. A register that was never written has nothing to rewrite, so do not poll one.
 
 **A leftover** is an undecided value that should not win any more: the promotion of a candidate that has given
 up. Paxos lets a proposer build on *any* quorum of its promises. So a round that finds a leftover waits for a

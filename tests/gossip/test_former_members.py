@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gossip.actions import Removed
-from gossip.former_members import KEPT_MAX, LEAP, LOST, REMOVED, FormerMembers
+from gossip.former_members import DEPARTED, KEPT_MAX, LEAP, LOST, REMOVED, FormerMembers
 from gossip.messages import MemberRecord, Meta
 from gossip.removal import dismissal, farewell
 from gossip.saved_state import SavedState
@@ -31,10 +31,11 @@ def test_the_oldest_of_a_kind_goes_first_even_if_it_is_taught_again():
 def test_members_that_leave_push_out_no_removed_one():
     former, count = FormerMembers(), KEPT_MAX[REMOVED]
     former.add(record(0), 0)
-    for number in range(1, count + 1):
-        former.add(record(number, incarnation=5), number)
+    departed = [record(number, incarnation=5) for number in range(1, count + 1)]
+    for now_ms, each in enumerate(departed, 1):
+        former.add(replace(each, offset=100), now_ms)
 
-    assert former.with_status(REMOVED)[:2] == [record(0), record(2, incarnation=5)]
+    assert former.with_status(REMOVED) == [record(0), *departed[-KEPT_MAX[DEPARTED] :]]
 
 
 def test_only_the_newest_record_counts_and_only_a_removal_bars():
