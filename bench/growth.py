@@ -65,6 +65,7 @@ VOTED: Final = ("acl|setuser", "acl|deluser", "namespace|set")  # every member l
 OWN_WALKS: Final = (
     ("memory|compression", "keys keys-elsewhere databases", "it compresses a sample, which has a limit"),
     ("memory|purge", "keys keys-elsewhere databases", "it gives back what they have left in malloc's heap"),
+    ("dbsize randomkey scan", "databases", "database 0 subtracts the whole ones, so that no write has to"),
     ("flushall flushdb", "watching", "Redis walks the watched keys too, behind a larger constant part"),
     ("swapdb", "tracking", "it invalidates the clients' caches, which Redis leaves stale"),
     ("cluster|links cluster|nodes cluster|shards cluster|slots", "shards", "the reply lists them"),
