@@ -20,7 +20,7 @@ from tests.support.oracle import Ours, decoded
 
 EVERY_BLOCK = "debug-compaction=1000000"
 needs_arenas = pytest.mark.skipif(
-    "asan" in os.environ.get("LD_PRELOAD", ""), reason="blocks come from malloc"
+    "asan" in os.environ.get("LD_PRELOAD", ""), reason="the sanitizers' build has no arenas"
 )
 
 
