@@ -1,5 +1,6 @@
 """A script that publishes is known to do so before it runs, however it names the command."""
 
+import os
 import time
 from hashlib import sha1
 from itertools import product
@@ -73,6 +74,7 @@ def test_a_script_that_spells_out_other_commands_does_not(text):
     assert text_may_publish(text.encode() + b" " * TEXT_BYTES_MAX)
 
 
+@pytest.mark.skipif("asan" in os.environ.get("LD_PRELOAD", ""), reason="the sanitizer slows each allocation")
 @pytest.mark.parametrize("piece", [b"[[", b"[=", b"=", b"'\\", b'"', b". ", b"redis ", b" ", b"--"])
 def test_no_text_takes_long(piece):
     began_s = time.process_time()
