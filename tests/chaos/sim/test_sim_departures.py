@@ -22,7 +22,7 @@ class Departures:
         self.rng = self.events.rng("operator")
         network = Network(self.events, Weather((1, 3)))
         self.cluster = Cluster(self.events, network, nodes=NODES, shards=1, voters=3, routers=ROUTERS)
-        self.away = {}  # the member's id, by its machine
+        self.away = []  # machines
         self.run(SETTLE_MS)
 
     def run(self, duration_ms):
@@ -33,15 +33,15 @@ class Departures:
         able = [each for each in self.cluster.machines[NODES:] if each.process and each not in voters]
         if able:
             machine = self.rng.choice(able)
-            self.away[machine] = machine.process.id
+            self.away.append(machine)
             machine.process.leave()
             self.run(50)
             self.cluster.kill(machine)
 
     def one_returns(self):
         if self.away:
-            machine = self.rng.choice(list(self.away))
-            del self.away[machine]
+            machine = self.rng.choice(self.away)
+            self.away.remove(machine)
             self.cluster.restart(machine, lose_disk=False)
 
     def all_restart_in_turn(self):
