@@ -21,7 +21,7 @@ tiering: {size: 20Gi, storageClass: given-tier-class}
 auth: {enabled: true, existingSecret: given-auth, existingSecretPasswordKey: given-key}
 tls: {enabled: true, certManager: {issuerRef: {kind: ClusterIssuer, name: given-issuer}}, extraDnsNames: [given-host]}
 encryption: {existingSecret: given-encryption}
-service: {type: LoadBalancer, port: 6000, annotations: {a: given-service-note}, loadBalancerSourceRanges: [192.0.2.0/24]}
+service: {type: LoadBalancer, port: 6000, annotations: {a: given-service-note}, loadBalancerSourceRanges: [192.0.2.0/24], sessionAffinity: ClientIP}
 networkPolicy: {allowNamespace: false, extraClients: [{podSelector: {matchLabels: {app: given-client}}}]}
 serviceAccount: {annotations: {a: given-account-note}}
 zones: {readFromNodes: true, whenUnsatisfiable: DoNotSchedule}

@@ -53,6 +53,20 @@ def test_a_release_works_and_can_be_removed(space: Namespace, values: str) -> No
     wait_until(lambda: not space.kubectl("get", "all,pvc", "-o", "name"), describe=space.troubles)
 
 
+def test_session_affinity_keeps_a_client_at_one_router(space: Namespace) -> None:
+    def routers() -> set[str]:
+        ask = "for _ in $(seq 30); do redis-cli -h grapevine-client info server; done"
+        return {line for line in space.client("sh", "-c", ask).splitlines() if line.startswith("run_id:")}
+
+    space.install("architecture=proxy,shards=1,replicasPerShard=0")
+    space.start_client()
+    space.wait_ready()
+    wait_until(lambda: len(routers()) == 2, "connections to both routers", within_s=120)
+
+    space.upgrade("service.sessionAffinity=ClientIP")
+    wait_until(lambda: len(routers()) == 1, "connections to one router", within_s=120)
+
+
 def test_a_node_with_the_users_own_secrets_keeps_its_data(space: Namespace, tmp_path: Path) -> None:
     ca = Authority(tmp_path, "ca")
     certificate, key = ca.vouch("node")

@@ -107,6 +107,7 @@ service: # the Services for clients. Clients outside Kubernetes also need networ
   port: null # 6379, or 11211 for memcached
   annotations: {}
   loadBalancerSourceRanges: []
+  sessionAffinity: None # ClientIP keeps each client pod at one router (docs/reference/kubernetes.md#services)
 
 networkPolicy:
   enabled: true

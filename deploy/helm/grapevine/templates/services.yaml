@@ -25,6 +25,11 @@ spec:
   {{- with $.Values.service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
+  {{- if eq ($.Values.service.sessionAffinity | default "None") "ClientIP" }}
+  sessionAffinity: ClientIP
+  # Only a new connection renews the affinity, and a pool opens few. So this is the maximum, a day.
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: 86400}}
+  {{- end }}
   selector: {{- include "grapevine.selector" (list $ $component) | nindent 4 }}
   ports:
     - {name: {{ eq .name "sentinel" | ternary "sentinel" "client" }}, port: {{ .port }}, targetPort: {{ .name }}}
