@@ -54,7 +54,10 @@ def test_damage_behind_its_back_is_found(part, database, pattern, damage, verdic
     with (
         RedisServer() as peer,
         redis.Redis(port=peer.port, db=database, decode_responses=True) as admin,
-        Application(Server("127.0.0.1", peer.port), Harm.NONE, without=others) as application,
+        # Several routers excuse only a write that has timed out.
+        Application(
+            Server("127.0.0.1", peer.port, has_several_routers=True), Harm.NONE, without=others
+        ) as application,
     ):
         application.start()
         for name in admin.keys(pattern):

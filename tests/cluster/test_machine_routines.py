@@ -101,7 +101,8 @@ class Site:
     @contextmanager
     def application(self, harm, *, first):
         self.records = [first, *self.records]
-        with Application(Server(NAME, self.proxy, self.password, self.ca), harm) as running:
+        server = Server(NAME, self.proxy, self.password, self.ca, has_several_routers=True)
+        with Application(server, harm) as running:
             running.start()
             yield
             print("the application:", running.finish())

@@ -21,6 +21,7 @@ from deploy.local.processes import identify
 from deploy.local.record import existing_record
 from router.siblings.links import ID_BITS
 from tests.cluster.local import grapevine, launched, running_cluster
+from tests.cluster.shard_events import frozen
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -275,6 +276,22 @@ def test_a_rate_limit_holds_for_all_routers_together(three, clients):
 
 
 @pytest.mark.extended
+@pytest.mark.known_failure("a retry at another router overtakes the first attempt", match="^it went back")
+def test_an_abandoned_write_does_not_undo_a_later_one(three, clients):
+    _, retrying, leaving = clients
+    leaving.set("record", 0)
+
+    with frozen(three, own_ports(three)[2]):
+        leaving.connection.send_command("MSET", "record", 1, "{record}late", 1)
+        leaving.connection.disconnect()
+        retrying.set("record", 1)
+        retrying.set("record", 2)
+    wait_until(lambda: retrying.exists("{record}late"), "the first attempt")
+
+    assert int(retrying.get("record")) == 2, "it went back"
+
+
+@pytest.mark.extended
 def test_a_frozen_router_holds_no_command_for_ever(three, clients):
     first, second, third = clients
     frozen_id, pid = third.client_id(), three.pid(own_ports(three)[2])
@@ -355,7 +372,8 @@ def test_a_drop_in_is_scaled_while_clients_connect(tmp_path):
             assert "from 1 to 3 routers" in run("scale", "--routers", 3, "--dir", tmp_path)
             ports = existing_record(tmp_path).own_ports
             wait_until(lambda: all(served[each] for each in ports))
-            with Application(Server("127.0.0.1", port), Harm.NONE, pace=0.5) as application:
+            server = Server("127.0.0.1", port, has_several_routers=True)
+            with Application(server, Harm.NONE, pace=0.5) as application:
                 application.start()
                 run("scale", "--routers", 2, "--dir", tmp_path)
                 assert "jobs" in application.finish()
@@ -382,7 +400,7 @@ def test_the_number_of_routers_outlasts_a_stop(tmp_path):
 @pytest.mark.long
 def test_the_application_outlasts_a_rolling_restart(tmp_path):
     with running_cluster(tmp_path, shards=2, routers=3, secured=False) as cluster:
-        server = Server("127.0.0.1", cluster.proxy_port)
+        server = Server("127.0.0.1", cluster.proxy_port, has_several_routers=True)
         with connecting(cluster.proxy_port), Application(server, Harm.NONE) as application:
             application.start()
             assert "all 7 processes have restarted" in run("restart", "--dir", tmp_path)

@@ -101,10 +101,10 @@ class FilledRelease:
         if self.layout.is_drop_in:
             port = 6379
         if not self.layout.is_secured:
-            return Server(host, port)
+            return Server(host, port, has_several_routers=True)
         ca = self.space.kubectl("get", "secret", "grapevine-tls", "-o", r"jsonpath={.data.ca\.crt}")
         self._in_client("tee", "/tmp/ca.crt", text=base64.b64decode(ca).decode())
-        return Server(host, port, PASSWORD, "/tmp/ca.crt")
+        return Server(host, port, PASSWORD, "/tmp/ca.crt", has_several_routers=True)
 
     @contextmanager
     def operation(self, name: str, harm: Harm = Harm.NONE) -> Iterator[None]:
@@ -122,7 +122,7 @@ class FilledRelease:
             felt.lost_keys,
         ))  # fmt: skip
         print(time.strftime("%T"), *self.rows[-1], felt.faults, sep=" | ", flush=True)
-        assert (felt.faults, felt.lost_keys) == ("", 0), name
+        assert (felt.faults, felt.lost_keys) == ("", 0), f"{name}: {felt}"
         assert harm or felt.longest_wait_s < WAIT_MAX_S, name
 
     def change(self, *steps: str) -> None:

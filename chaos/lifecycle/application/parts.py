@@ -14,6 +14,7 @@ from itertools import count
 from random import Random
 from typing import Any, ClassVar, Final, TypeAlias
 
+import redis
 from redis.client import PubSub
 from redis.exceptions import LockNotOwnedError
 
@@ -148,10 +149,20 @@ class Records(Part):
 
     def _write(self, client: Client, database: int, acknowledged: dict[str, int]) -> None:
         name = f"{self._key}:{next(self._numbers)}"
+        promised = self.VERSIONS
         for version in range(1, self.VERSIONS + 1):
+            earlier = len(client.doubts)
             client.set(name, version)
-            acknowledged[name] = version
-        self._read(client, database, {name: self.VERSIONS})
+            if self._may_run_late(client.doubts[earlier:]):
+                promised = min(promised, version)
+            acknowledged[name] = min(promised, version)
+
+        self._read(client, database, {name: promised})
+
+    def _may_run_late(self, attempts: Iterable[Mishap]) -> bool:
+        """A known fault: a router orders an abandoned write only before its own later requests."""
+        has_timed_out = any(isinstance(each.error, redis.TimeoutError) for each in attempts)
+        return has_timed_out and self._journal.server.has_several_routers
 
     def _read(self, client: Client, database: int, acknowledged: dict[str, int]) -> None:
         found: Any = client.mget(list(acknowledged))

@@ -20,6 +20,7 @@ class Server:
         queue_database: must be whole, and safe from eviction.
         second_port: another router of the same cluster, for the neighbours; 0: there is none.
         users: names and passwords for the neighbours, besides the default user's.
+        has_several_routers: a new connection to `port` may reach another router than the last one.
     """
 
     host: str
@@ -30,6 +31,7 @@ class Server:
     queue_database: int = 1
     second_port: int = 0
     users: tuple[tuple[str, str], ...] = ()
+    has_several_routers: bool = False
 
     @property
     def ports(self) -> tuple[int, ...]:
