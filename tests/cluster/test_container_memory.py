@@ -73,8 +73,16 @@ def test_the_smallest_drop_in_keeps_its_data_through_a_crash_and_a_restart(tmp_p
     assert figures["killed by the kernel"] == 0
 
 
+def test_a_real_container_without_room_for_data_gets_a_message(tmp_path):
+    made = DropIn(None, tmp_path / "cluster")
+    with made.client, real_container(128) as group:
+        done = made.up_in(group)
+        kill_leftovers(made.directory)
+    assert (done.returncode, "memory limit of 128 MB is too small" in done.stderr) == (1, True), done
+
+
 def test_a_small_container_gets_a_message_or_no_replica(drop_in):
-    for limit_mb in (32, 128):
+    for limit_mb in (32, 112):  # on a busy machine, the count can lack the 18 MB of the latest fork
         drop_in.container.limit(limit_mb)
         assert f"memory limit of {limit_mb} MB" in drop_in.run(drop_in.up, 1)
         assert drop_in.container.peak_bytes < limit_mb * MB
