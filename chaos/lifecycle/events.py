@@ -557,7 +557,7 @@ class Refused(Event):
             await world.check()
             if len(region.primaries) > 1:  # the restore begins on this shard, and another refuses it
                 await region.send_to([emptied], "FLUSHALL")
-                await region.send_to(region.primaries, "FUNCTION", "FLUSH")
+                await region.send_to_primaries("FUNCTION", "FLUSH")
                 world.model.remove(item for item in items_of("key") if owns(emptied, item.name.encode()))
                 world.model.remove(item for item in items_of("shard") if item.kind == "function")
                 if owns(emptied, SEARCHED_PREFIX.encode()):
@@ -670,7 +670,7 @@ class Flush(Event):
 
     async def happen(self, world: World, rng: Random) -> None:
         async with world.writers.held():
-            await world.region.send_to(world.region.primaries, "FLUSHALL")
+            await world.region.send_to_primaries("FLUSHALL")
             world.model.remove([*items_of("key"), *WholeIndex().items()])
             await world.check()
         await world.fill(rng, "key")
@@ -685,7 +685,7 @@ class ClearCache(Event):
         region = world.region
 
         async def at_nodes() -> None:
-            await region.send_to(region.primaries, "FLUSHDB")
+            await region.send_to_primaries("FLUSHDB")
 
         async def at_proxy() -> str:
             connection = await region.connect(region.router)

@@ -148,6 +148,23 @@ class Region:
 
             await until(refused)
 
+    async def send_to_primaries(self, *words: bytes | str | int) -> None:
+        """Repeats a command on all primaries until each accepts it, and follows a change of primary.
+
+        A primary whose disk was full can hand over after the cluster has looked healthy again.
+        """
+
+        async def refused() -> str:
+            for node in self.primaries:
+                reply = await self.call(node, *words)
+                if isinstance(reply, ErrorReply):
+                    if reply.text.startswith("READONLY"):
+                        await self.healthy()
+                    return f"{node.address}: {words}: {reply.text}"
+            return ""
+
+        await until(refused)
+
     async def attempt(self, *words: str | int | Path) -> str:
         """Runs `grapevine WORDS` once. Returns its last lines if it fails. Raises Failure if it crashes."""
         interruption = self.interruptions.pop(str(words[0]), None)

@@ -128,8 +128,8 @@ class World:
         """During `held`: removes all that a backup holds. The invalidations must not outlive a restore."""
         await self.writers.write(Tagged().invalidate(tag) for tag in range(TAGS))
         await self.writers.write(kind.drop(item) for kind in (Index(), WholeIndex()) for item in kind.items())
-        await self.region.send_to(self.region.primaries, "FLUSHALL")
-        await self.region.send_to(self.region.primaries, "FUNCTION", "FLUSH")
+        await self.region.send_to_primaries("FLUSHALL")
+        await self.region.send_to_primaries("FUNCTION", "FLUSH")
 
     async def restore(self, states: States, *sources: Path) -> None:
         """During `held`: replaces the data with that of the files, which hold `states`."""
