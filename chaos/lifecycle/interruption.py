@@ -78,7 +78,9 @@ class _Steps:
                 os.kill(os.getpid() if fault == "tool-killed" else victim, signal.SIGKILL)
         elif fault == "full-disk":
             _limit_files(victim, 0)
-            Timer(FULL_S, _limit_files, (victim, resource.RLIM_INFINITY)).start()
+            relief = Timer(FULL_S, _limit_files, (victim, resource.RLIM_INFINITY))
+            relief.daemon = False  # made in one of trio's threads, it would end with the command
+            relief.start()
         return fault in ("step-fails", "refusal")
 
     def watch(self, owner: object, name: str) -> None:
