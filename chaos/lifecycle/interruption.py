@@ -94,6 +94,16 @@ class _Steps:
 
         setattr(owner, name, step)
 
+    def watch_effect(self, owner: object, name: str) -> None:
+        """Makes only the first question after each call of a function a step."""
+        real: Callable[..., Any] = getattr(owner, name)
+
+        def change(*arguments: Any, **options: Any) -> Any:
+            self._has_changed = True
+            return real(*arguments, **options)
+
+        setattr(owner, name, change)
+
     def watch_commands(self) -> None:
         real = Connection.pipeline
 
@@ -121,6 +131,8 @@ def main(argv: Sequence[str]) -> int:
     steps.watch_commands()
     steps.watch(record, "replace_file")
     steps.watch(FreshFile, "finish")
-    if argv[0] not in ("step-fails", "refusal"):  # a signal to a process of our own cannot fail
+    if argv[0] in ("step-fails", "refusal"):  # a signal to a process of our own cannot fail
+        steps.watch_effect(processes, "_deliver")
+    else:
         steps.watch(processes, "_deliver")
     return cli.main(argv[3:])
