@@ -1,21 +1,16 @@
 """Debian's Python and Redis for arm64, and this checkout compiled for them. qemu runs them in user mode."""
 
-import os
 import shutil
 import subprocess
 import sys
 import tomllib
-from pathlib import Path
 
-from engine_build.builder import Builder
-from engine_build.cache import Cache
-from engine_build.jobs import job_count
-from engine_build.variants import VARIANTS
 from tests.support.pages import ROOT
+from tests.systems.cross_compile import COMPILER, PYTHON
 from tests.systems.debian import bootstrap, cache_directory, require
 
-SUITE, PYTHON = "trixie", "3.13"
-QEMU, COMPILER = "qemu-aarch64-static", "aarch64-linux-gnu-gcc"
+SUITE = "trixie"
+QEMU = "qemu-aarch64-static"
 NOT_SOURCES = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "*.so", "*.c")
 
 
@@ -28,7 +23,7 @@ class Arm64:
 
         # In a process of its own, because the builder forks.
         shutil.copytree(ROOT, self.checkout, ignore=NOT_SOURCES)
-        command = [sys.executable, "-m", __name__, cache_directory("arm64")]
+        command = [sys.executable, "-m", "tests.systems.cross_compile", cache_directory("arm64")]
         subprocess.run(command, cwd=self.checkout, check=True)
 
     def command(self, program, *words):
@@ -52,17 +47,3 @@ class Arm64:
         ]
         needed += ["hypothesis", "pytest"]  # transcript.py imports them
         subprocess.run([sys.executable, "-m", "pip", "install", *options, *needed], check=True)
-
-
-def _cross_compile(cache):
-    """With the flags of a release. The paths are relative, because they are part of the cache's keys."""
-    headers = (f"-I../root/usr/include/python{PYTHON}", "-idirafter", "../root/usr/include")
-    compiler = [COMPILER, "-fPIC", "-fno-strict-overflow", "-DNDEBUG", *headers]
-    builder = Builder(VARIANTS["release"], compiler, [COMPILER, "-shared"], Cache(cache))
-
-    targets = {source: source.with_suffix(".so") for source in Path("node/engine").rglob("*.pyx")}
-    builder.build(targets, job_count(len(os.sched_getaffinity(0))))
-
-
-if __name__ == "__main__":
-    _cross_compile(Path(sys.argv[1]))
