@@ -3,18 +3,22 @@
 import os
 import signal
 import time
+from contextlib import closing
+from random import Random
+from threading import Thread
 
 import pytest
 import redis
 
-from chaos.lifecycle.application.journal import TIMEOUT_S
-from chaos.lifecycle.application.parts import PARTS
+from chaos.lifecycle.application.journal import TIMEOUT_S, Journal
+from chaos.lifecycle.application.parts import PARTS, Records
 from chaos.lifecycle.application.run import Application
 from chaos.lifecycle.application.terms import Harm, Server
 from chaos.lifecycle.model import Failure
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.oracle import RedisServer
 from tests.support.peers import SYSTEM, needs
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -65,6 +69,32 @@ def test_damage_behind_its_back_is_found(part, database, pattern, damage, verdic
         application.progress()
         with pytest.raises(Failure, match=verdict):
             application.finish()
+
+
+@pytest.mark.oracle
+@needs(SYSTEM)
+@pytest.mark.parametrize(
+    ("has_several_routers", "damage", "is_excused"),
+    [(True, "SET {} 1", True), (True, "DEL {}", False), (False, "SET {} 1", False)],
+)
+def test_only_several_routers_excuse_a_write_that_has_timed_out(has_several_routers, damage, is_excused):
+    with RedisServer() as peer, redis.Redis(port=peer.port, decode_responses=True) as admin:
+        server = Server("127.0.0.1", peer.port, has_several_routers=has_several_routers)
+        with closing(Journal(server, Harm.NONE)) as journal:
+            records = Records(journal, Random(1))
+            writing = Thread(target=records.steps()[0])
+            admin.client_pause(60_000, all=False)
+            writing.start()
+            wait_until(journal.timeouts_s, "a timeout of the first version")
+            admin.client_unpause()
+            writing.join()
+
+            (name,) = admin.keys()
+            admin.execute_command(*damage.format(name).split())
+            records.judge()
+
+    assert journal.counts["overwritten by a late write"] == is_excused
+    assert ("went back" in journal.faults.get("records", "")) != is_excused
 
 
 @pytest.mark.long

@@ -139,6 +139,8 @@ class Records(Part):
         databases = [self._cache_database, self._queue_database] * (self.WRITERS // 2)
         self._writers = [(journal.client(database), database, dict[str, int]()) for database in databases]
         self._numbers = count()
+        self._late_writes: set[tuple[str, int]] = set()  # name and version
+        self._overwritten: set[str] = set()
 
     def steps(self) -> list[Step]:
         return [partial(self._write, *writer) for writer in self._writers]
@@ -146,18 +148,18 @@ class Records(Part):
     def judge(self) -> None:
         for writer in self._writers:
             self._read(*writer)
+        self._journal.counts["overwritten by a late write"] = len(self._overwritten)
 
     def _write(self, client: Client, database: int, acknowledged: dict[str, int]) -> None:
         name = f"{self._key}:{next(self._numbers)}"
-        promised = self.VERSIONS
         for version in range(1, self.VERSIONS + 1):
             earlier = len(client.doubts)
             client.set(name, version)
             if self._may_run_late(client.doubts[earlier:]):
-                promised = min(promised, version)
-            acknowledged[name] = min(promised, version)
+                self._late_writes.add((name, version))
+            acknowledged[name] = version
 
-        self._read(client, database, {name: promised})
+        self._read(client, database, {name: self.VERSIONS})
 
     def _may_run_late(self, attempts: Iterable[Mishap]) -> bool:
         """A known fault: a router orders an abandoned write only before its own later requests."""
@@ -169,7 +171,12 @@ class Records(Part):
         for (name, version), seen in zip(acknowledged.items(), found, strict=True):
             if seen is None and self._journal.may_lose_keys(database):
                 continue
-            if int(seen or 0) < version:
+            if int(seen or 0) >= version:
+                continue
+
+            if (name, int(seen or 0)) in self._late_writes:
+                self._overwritten.add(name)
+            else:
                 self.fault(f"{name} in database {database} went back from version {version} to {seen}")
 
 
