@@ -551,10 +551,11 @@ class Refused(Event):
 
     async def happen(self, world: World, rng: Random) -> None:
         region, target = world.region, Path(tempfile.mkdtemp(dir=world.directory)) / "backup"
-        emptied = rng.choice(region.primaries[: max(1, len(region.primaries) - 1)])
         await region.command("backup", *region.access, "--to", target)
         async with world.writers.held():
             await world.check()
+            await region.healthy()  # a primary whose disk was full may have handed over meanwhile
+            emptied = rng.choice(region.primaries[: max(1, len(region.primaries) - 1)])
             if len(region.primaries) > 1:  # the restore begins on this shard, and another refuses it
                 await region.send_to([emptied], "FLUSHALL")
                 await region.send_to_primaries("FUNCTION", "FLUSH")
