@@ -43,7 +43,9 @@ class DropIn:
 
     def up_in(self, group):
         words = grapevine_argv([*self.up.split(), "--dir", str(self.directory)])
-        return subprocess.run([*entering(group), *words], capture_output=True, text=True, check=False)
+        return subprocess.run(
+            [*entering(group), *words], capture_output=True, text=True, check=False, timeout=300
+        )
 
 
 @pytest.fixture
@@ -76,8 +78,11 @@ def test_the_smallest_drop_in_keeps_its_data_through_a_crash_and_a_restart(tmp_p
 def test_a_real_container_without_room_for_data_gets_a_message(tmp_path):
     made = DropIn(None, tmp_path / "cluster")
     with made.client, real_container(128) as group:
-        done = made.up_in(group)
-        kill_leftovers(made.directory)
+        try:
+            done = made.up_in(group)
+        finally:
+            kill_leftovers(made.directory)
+        assert kill_count(group) == 0
     assert (done.returncode, "memory limit of 128 MB is too small" in done.stderr) == (1, True), done
 
 

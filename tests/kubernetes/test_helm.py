@@ -56,7 +56,8 @@ def test_a_release_works_and_can_be_removed(space: Namespace, values: str) -> No
 def test_session_affinity_keeps_a_client_at_one_router(space: Namespace) -> None:
     def routers() -> set[str]:
         ask = "for _ in $(seq 30); do redis-cli -h grapevine-client info server; done"
-        return {line for line in space.client("sh", "-c", ask).splitlines() if line.startswith("run_id:")}
+        ids = [line for line in space.client("sh", "-c", ask).splitlines() if line.startswith("run_id:")]
+        return set(ids) if len(ids) == 30 else set()
 
     space.install("architecture=proxy,shards=1,replicasPerShard=0")
     space.start_client()
@@ -65,6 +66,8 @@ def test_session_affinity_keeps_a_client_at_one_router(space: Namespace) -> None
 
     space.upgrade("service.sessionAffinity=ClientIP")
     wait_until(lambda: len(routers()) == 1, "connections to one router", within_s=120)
+    space.wait_ready()  # an unready router would get no connection either
+    assert len(routers()) == 1
 
 
 def test_a_node_with_the_users_own_secrets_keeps_its_data(space: Namespace, tmp_path: Path) -> None:
