@@ -50,9 +50,10 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
         rolling = RollingRestart(directory, reporter)
         record = rolling.record
         trio.run(refuse_neighbours, record.plan(directory))
+        views = trio.run(rolling.wait_healthy)  # a node that restarts or loads cannot list its databases
         trio.run(_refuse_other_databases, record)
         if not force:
-            trio.run(_refuse_data_loss, rolling)
+            trio.run(_refuse_data_loss, rolling, views)
         if not agreed:
             for line in CHANGES:
                 reporter.note(line)
@@ -67,8 +68,7 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
     return 0
 
 
-async def _refuse_data_loss(rolling: RollingRestart, views: Mapping[Address, NodeView] | None = None) -> None:
-    views = views or await rolling.wait_healthy()
+async def _refuse_data_loss(rolling: RollingRestart, views: Mapping[Address, NodeView]) -> None:
     await rolling.refuse_data_loss([each for each in views.values() if each.plain and each.keys], views)
 
 
