@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call, connect
-from client.connection import Connection, NoAnswer
+from client.call import Refused, call, call_ok
+from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.node_view import NodeView
-from client.resp import ErrorReply, Reply
+from client.resp import Reply
 from client.topology import Address, BadView, parse_info
 from deploy.local.launcher import ENABLE_CLUSTER
 from deploy.local.own_members import refuse_neighbours
@@ -94,10 +94,8 @@ async def _renew_files(address: Address) -> None:
     """Rewrites a node's snapshot and AOF. They may hold emptied databases, which cluster mode refuses."""
 
     async def ask(*words: str) -> Reply:
-        reply = await connection.request(*words, timeout_ms=NODE_S * 1000)
-        if isinstance(reply, ErrorReply):
-            raise Failed(f"{address} answers {words[0]} with: {reply.text}")
-        return reply
+        # A failover closes the clients of a group's node, so each request gets its own connection.
+        return await call_ok(address, *words, timeout_ms=NODE_S * 1000)
 
     async def parameter(name: str) -> str:
         match await ask("CONFIG", "GET", name):
@@ -106,23 +104,21 @@ async def _renew_files(address: Address) -> None:
         raise Failed(f"{address} did not return its parameter {name}")
 
     try:
-        async with connect(address) as connection:
-            if await trio.Path(await parameter("dir"), await parameter("dbfilename")).is_file():
-                await ask("SAVE")
-            if await parameter("appendonly") == "yes":
-                await ask("BGREWRITEAOF")
-                await _until_rewritten(connection)
-    except (NoAnswer, BadView) as error:
+        if await trio.Path(await parameter("dir"), await parameter("dbfilename")).is_file():
+            await ask("SAVE")
+        if await parameter("appendonly") == "yes":
+            await ask("BGREWRITEAOF")
+            await _until_rewritten(address)
+    except (Refused, BadView) as error:
         raise Failed(f"{address} did not rewrite its files: {error}") from None
 
 
-async def _until_rewritten(connection: Connection) -> None:
+async def _until_rewritten(address: Address) -> None:
     while True:
-        reply = await connection.request("INFO", "persistence")
-        info = parse_info(reply, connection.address)
+        info = parse_info(await call_ok(address, "INFO", "persistence"), address)
         if "1" not in (info["aof_rewrite_in_progress"], info["aof_rewrite_scheduled"]):
             if info["aof_last_bgrewrite_status"] != "ok":
-                raise Failed(f"{connection.address} cannot rewrite its AOF: see its log")
+                raise Failed(f"{address} cannot rewrite its AOF: see its log")
             return
         await trio.sleep(POLL_INTERVAL_S)
 
