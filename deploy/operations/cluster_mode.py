@@ -6,17 +6,18 @@ primary after a planned failover. Each step first checks for data that a cluster
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
-from client.call import Refused, call, call_ok
-from client.connection import NoAnswer
+from client.call import call, connect
+from client.connection import Connection, NoAnswer
 from client.errors import Failed
 from client.inspection.node_view import NodeView
-from client.resp import Reply
+from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView, parse_info
 from deploy.local.launcher import ENABLE_CLUSTER
 from deploy.local.own_members import refuse_neighbours
@@ -39,6 +40,12 @@ CHANGES: Final = (
     "the ports for plain clients keep working while there is one shard. Each node restarts once",
 )
 
+Views: TypeAlias = Mapping[Address, NodeView]
+
+
+class _Unanswered(Failed):
+    """A node gave no usable reply."""
+
 
 def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: bool = False) -> int:
     """Returns 0 when every node of the group has cluster mode.
@@ -50,17 +57,14 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
         rolling = RollingRestart(directory, reporter)
         record = rolling.record
         trio.run(refuse_neighbours, record.plan(directory))
-        views = trio.run(rolling.wait_healthy)  # a node that restarts or loads cannot list its databases
-        trio.run(_refuse_other_databases, record)
-        if not force:
-            trio.run(_refuse_data_loss, rolling, views)
+        trio.run(_despite_failover, rolling, partial(_check, rolling, record, force))
         if not agreed:
             for line in CHANGES:
                 reporter.note(line)
             reporter.note("nothing has changed yet: add --yes to apply the change")
             return 0
         with scaling_alone(directory):
-            trio.run(_change, rolling, record, force)
+            trio.run(_despite_failover, rolling, partial(_change, rolling, record, force))
     except (Failed, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
@@ -68,13 +72,34 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
     return 0
 
 
-async def _refuse_data_loss(rolling: RollingRestart, views: Mapping[Address, NodeView]) -> None:
+async def _despite_failover(rolling: RollingRestart, work: Callable[[Views], Awaitable[None]]) -> None:
+    """Does the work on a healthy group. Begins again if a failover has closed one of its connections."""
+    views = await rolling.wait_healthy()  # a node that restarts or loads cannot list its databases
+    while True:
+        try:
+            return await work(views)
+        except _Unanswered:
+            before, views = views, await rolling.wait_healthy()
+            if _primaries(views) == _primaries(before):
+                raise
+
+
+def _primaries(views: Views) -> set[Address]:
+    return {address for address, view in views.items() if view.role == "primary"}
+
+
+async def _check(rolling: RollingRestart, record: ClusterRecord, force: bool, views: Views) -> None:
+    await _refuse_other_databases(record)
+    if not force:
+        await _refuse_data_loss(rolling, views)
+
+
+async def _refuse_data_loss(rolling: RollingRestart, views: Views) -> None:
     await rolling.refuse_data_loss([each for each in views.values() if each.plain and each.keys], views)
 
 
-async def _change(rolling: RollingRestart, record: ClusterRecord, force: bool) -> None:
+async def _change(rolling: RollingRestart, record: ClusterRecord, force: bool, views: Views) -> None:
     assert record.launcher is not None
-    views = await rolling.wait_healthy()
     send_signal(record.launcher, ENABLE_CLUSTER)
     with trio.move_on_after(LAUNCHER_S):
         while rolling.record.plain:  # noqa: ASYNC110 (another process writes it)
@@ -94,8 +119,10 @@ async def _renew_files(address: Address) -> None:
     """Rewrites a node's snapshot and AOF. They may hold emptied databases, which cluster mode refuses."""
 
     async def ask(*words: str) -> Reply:
-        # A failover closes the clients of a group's node, so each request gets its own connection.
-        return await call_ok(address, *words, timeout_ms=NODE_S * 1000)
+        reply = await connection.request(*words, timeout_ms=NODE_S * 1000)
+        if isinstance(reply, ErrorReply):
+            raise Failed(f"{address} answers {words[0]} with: {reply.text}")
+        return reply
 
     async def parameter(name: str) -> str:
         match await ask("CONFIG", "GET", name):
@@ -104,21 +131,23 @@ async def _renew_files(address: Address) -> None:
         raise Failed(f"{address} did not return its parameter {name}")
 
     try:
-        if await trio.Path(await parameter("dir"), await parameter("dbfilename")).is_file():
-            await ask("SAVE")
-        if await parameter("appendonly") == "yes":
-            await ask("BGREWRITEAOF")
-            await _until_rewritten(address)
-    except (Refused, BadView) as error:
-        raise Failed(f"{address} did not rewrite its files: {error}") from None
+        async with connect(address) as connection:
+            if await trio.Path(await parameter("dir"), await parameter("dbfilename")).is_file():
+                await ask("SAVE")
+            if await parameter("appendonly") == "yes":
+                await ask("BGREWRITEAOF")
+                await _until_rewritten(connection)
+    except (NoAnswer, BadView) as error:
+        raise _Unanswered(f"{address} did not rewrite its files: {error}") from None
 
 
-async def _until_rewritten(address: Address) -> None:
+async def _until_rewritten(connection: Connection) -> None:
     while True:
-        info = parse_info(await call_ok(address, "INFO", "persistence"), address)
+        reply = await connection.request("INFO", "persistence")
+        info = parse_info(reply, connection.address)
         if "1" not in (info["aof_rewrite_in_progress"], info["aof_rewrite_scheduled"]):
             if info["aof_last_bgrewrite_status"] != "ok":
-                raise Failed(f"{address} cannot rewrite its AOF: see its log")
+                raise Failed(f"{connection.address} cannot rewrite its AOF: see its log")
             return
         await trio.sleep(POLL_INTERVAL_S)
 
@@ -136,7 +165,7 @@ async def _refuse_other_databases(record: ClusterRecord) -> None:
                 case _:  # an older version
                     count = 1
         except (NoAnswer, BadView) as error:
-            raise Failed(f"cannot list the databases of node-{port}: {error}") from None
+            raise _Unanswered(f"cannot list the databases of node-{port}: {error}") from None
         others = [f"{name} ({text.split(',')[0]})" for name, text in found.items() if int(name[2:]) >= count]
         if others:
             raise Failed(
