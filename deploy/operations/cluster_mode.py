@@ -7,6 +7,7 @@ primary after a planned failover. Each step first checks for data that a cluster
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_S: Final = 0.2
 NODE_S: Final = 120.0  # for one node to save its data
+ATTEMPTS: Final = 3
+BUSY_FIELDS: Final = ("rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled")
 CHANGES: Final = (
     "afterwards clients get an error for",
     "  SWAPDB; and, unless cluster-databases is above 1, for SELECT 1, MOVE, COPY ... DB",
@@ -57,14 +60,18 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
         rolling = RollingRestart(directory, reporter)
         record = rolling.record
         trio.run(refuse_neighbours, record.plan(directory))
-        trio.run(_despite_failover, rolling, partial(_check, rolling, record, force))
+        # Such keys can keep a replica from loading, so name them before waiting for health.
+        with suppress(_Unanswered):  # a node may be restarting; `_check` asks it again
+            trio.run(_refuse_other_databases, record)
+        if agreed or not force:
+            trio.run(_despite_failover, rolling, reporter, partial(_check, rolling, record, force))
         if not agreed:
             for line in CHANGES:
                 reporter.note(line)
             reporter.note("nothing has changed yet: add --yes to apply the change")
             return 0
         with scaling_alone(directory):
-            trio.run(_despite_failover, rolling, partial(_change, rolling, record, force))
+            trio.run(_despite_failover, rolling, reporter, partial(_change, rolling, record, force))
     except (Failed, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
@@ -72,20 +79,16 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
     return 0
 
 
-async def _despite_failover(rolling: RollingRestart, work: Callable[[Views], Awaitable[None]]) -> None:
-    """Does the work on a healthy group. Begins again if a failover has closed one of its connections."""
-    views = await rolling.wait_healthy()  # a node that restarts or loads cannot list its databases
-    while True:
+async def _despite_failover(
+    rolling: RollingRestart, reporter: Reporter, work: Callable[[Views], Awaitable[None]]
+) -> None:
+    """Does the work on a healthy group. A failover closes its connections, so it has ATTEMPTS."""
+    for _ in range(ATTEMPTS - 1):
         try:
-            return await work(views)
-        except _Unanswered:
-            before, views = views, await rolling.wait_healthy()
-            if _primaries(views) == _primaries(before):
-                raise
-
-
-def _primaries(views: Views) -> set[Address]:
-    return {address for address, view in views.items() if view.role == "primary"}
+            return await work(await rolling.wait_healthy())
+        except _Unanswered as error:
+            reporter.note(f"{error}; trying again when the group is healthy")
+    return await work(await rolling.wait_healthy())
 
 
 async def _check(rolling: RollingRestart, record: ClusterRecord, force: bool, views: Views) -> None:
@@ -132,23 +135,23 @@ async def _renew_files(address: Address) -> None:
 
     try:
         async with connect(address) as connection:
+            await _until_idle(connection)  # an interrupted attempt may have left one running
             if await trio.Path(await parameter("dir"), await parameter("dbfilename")).is_file():
                 await ask("SAVE")
             if await parameter("appendonly") == "yes":
                 await ask("BGREWRITEAOF")
-                await _until_rewritten(connection)
+                if (await _until_idle(connection))["aof_last_bgrewrite_status"] != "ok":
+                    raise Failed(f"{address} cannot rewrite its AOF: see its log")
     except (NoAnswer, BadView) as error:
         raise _Unanswered(f"{address} did not rewrite its files: {error}") from None
 
 
-async def _until_rewritten(connection: Connection) -> None:
+async def _until_idle(connection: Connection) -> Mapping[str, str]:
+    """Waits until the node writes no snapshot and rewrites no AOF. Returns its INFO persistence."""
     while True:
-        reply = await connection.request("INFO", "persistence")
-        info = parse_info(reply, connection.address)
-        if "1" not in (info["aof_rewrite_in_progress"], info["aof_rewrite_scheduled"]):
-            if info["aof_last_bgrewrite_status"] != "ok":
-                raise Failed(f"{connection.address} cannot rewrite its AOF: see its log")
-            return
+        info = parse_info(await connection.request("INFO", "persistence"), connection.address)
+        if "1" not in map(info.get, BUSY_FIELDS):
+            return info
         await trio.sleep(POLL_INTERVAL_S)
 
 

@@ -275,6 +275,17 @@ def test_enable_cluster_finishes_after_it_was_killed_at_each_step(group):
 
 
 @pytest.mark.long
+def test_enable_cluster_outlasts_a_lost_connection_during_its_rewrite(group):
+    alone = group("appendonly=yes")
+    words = ("enable-cluster", "--dir", str(alone.directory), "--yes")
+    program = Interruption("step-fails", 2, 0).program()
+    done = subprocess.run([*program, *words], cwd=HERE, capture_output=True, text=True, check=False)
+
+    assert (done.returncode, "did not rewrite its files" in done.stdout) == (0, True), done
+    assert (alone.call("GET", "k"), alone.call("INFO", "cluster")["cluster_enabled"]) == (b"precious", 1)
+
+
+@pytest.mark.long
 def test_a_scale_that_fails_names_the_cause_and_withdraws_its_target(tmp_path, monkeypatch):
     settings = ("maxmemory=6mb", "maxmemory-policy=noeviction")
     with running_cluster(tmp_path, shards=2, replicas=0, settings=settings, secured=False) as cluster:
