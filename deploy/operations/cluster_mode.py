@@ -60,21 +60,25 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
         rolling = RollingRestart(directory, reporter)
         record = rolling.record
         trio.run(refuse_neighbours, record.plan(directory))
-        # Such keys can keep a replica from loading, so name them before waiting for health.
+
+        # Keys in other databases can keep a replica from loading, so name them before waiting for health.
         with suppress(_Unanswered):  # a node may be restarting; `_check` asks it again
             trio.run(_refuse_other_databases, record)
         if agreed or not force:
             trio.run(_despite_failover, rolling, reporter, partial(_check, rolling, record, force))
+
         if not agreed:
             for line in CHANGES:
                 reporter.note(line)
             reporter.note("nothing has changed yet: add --yes to apply the change")
             return 0
+
         with scaling_alone(directory):
             trio.run(_despite_failover, rolling, reporter, partial(_change, rolling, record, force))
     except (Failed, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
+
     reporter.note("this is a cluster with one shard now: grapevine status")
     return 0
 
@@ -109,6 +113,7 @@ async def _change(rolling: RollingRestart, record: ClusterRecord, force: bool, v
             await trio.sleep(POLL_INTERVAL_S / 4)
     if rolling.record.plain:  # the next launcher would start the nodes without cluster mode again
         raise Failed("the launcher cannot record the change: see its log, and whether the disk is full")
+
     while waiting := [view for view in views.values() if view.plain]:
         await _refuse_other_databases(record)
         view = min(waiting, key=lambda each: each.role == "primary")
