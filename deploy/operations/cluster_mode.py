@@ -17,6 +17,7 @@ import trio
 from client.call import call, connect
 from client.connection import Connection, NoAnswer
 from client.errors import Failed
+from client.inspection.member_health import disk_failure
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView, parse_info
@@ -61,10 +62,12 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
         record = rolling.record
         trio.run(refuse_neighbours, record.plan(directory))
 
-        # Keys in other databases can keep a replica from loading, so name them before waiting for health.
-        with suppress(_Unanswered):  # a node may be restarting; `_check` asks it again
+        if force and not agreed:  # this description needs no healthy group
             trio.run(_refuse_other_databases, record)
-        if agreed or not force:
+        else:
+            # Keys in other databases can keep a replica from loading, so name them before waiting for health.
+            with suppress(_Unanswered):  # a node may be restarting; `_check` asks it again
+                trio.run(_refuse_other_databases, record)
             trio.run(_despite_failover, rolling, reporter, partial(_check, rolling, record, force))
 
         if not agreed:
@@ -118,8 +121,7 @@ async def _change(rolling: RollingRestart, record: ClusterRecord, force: bool, v
         await _refuse_other_databases(record)
         view = min(waiting, key=lambda each: each.role == "primary")
         await _renew_files(view.address)
-        if not force:
-            await _refuse_data_loss(rolling, views)
+        await _check(rolling, record, force, views)  # the rewrite may have taken long
         views = await rolling.restart_one(view)
 
 
@@ -152,17 +154,24 @@ async def _renew_files(address: Address) -> None:
 
 
 async def _until_idle(connection: Connection) -> Mapping[str, str]:
-    """Waits until the node writes no snapshot and rewrites no AOF. Returns its INFO persistence."""
+    """Waits until the node writes no snapshot and rewrites no AOF. Returns its INFO persistence.
+
+    Raises:
+        Failed: its disk fails. The node then tries again and again, so it never becomes idle.
+    """
     while True:
         info = parse_info(await connection.request("INFO", "persistence"), connection.address)
         if "1" not in map(info.get, BUSY_FIELDS):
             return info
+        if failure := disk_failure(info):
+            raise Failed(f"{connection.address} {failure}: see its log, and whether the disk is full")
         await trio.sleep(POLL_INTERVAL_S)
 
 
 async def _refuse_other_databases(record: ClusterRecord) -> None:
     """Raises Failed if a database beyond `cluster-databases` has keys, which would be lost."""
     plan = record.plan(Path())
+    unanswered = []
     for port in plan.node_ports:
         address = plan.address_of(port)
         try:
@@ -173,10 +182,15 @@ async def _refuse_other_databases(record: ClusterRecord) -> None:
                 case _:  # an older version
                     count = 1
         except (NoAnswer, BadView) as error:
-            raise _Unanswered(f"cannot list the databases of node-{port}: {error}") from None
+            unanswered.append(f"cannot list the databases of node-{port}: {error}")
+            continue  # the keys of another node may be the reason
+
         others = [f"{name} ({text.split(',')[0]})" for name, text in found.items() if int(name[2:]) >= count]
         if others:
             raise Failed(
                 f"cluster-databases is {count}, and there are keys in {', '.join(others)}: move or delete"
                 " them, or run grapevine restart --set cluster-databases=N first"
             )
+
+    if unanswered:
+        raise _Unanswered("; ".join(unanswered))

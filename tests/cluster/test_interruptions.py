@@ -4,6 +4,7 @@
 """
 
 import os
+import resource
 import shlex
 import signal
 import subprocess
@@ -31,7 +32,7 @@ from deploy.local.adoption import find_running
 from deploy.local.processes import send_signal
 from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
-from deploy.operations import recovery, scale_local, shutdown
+from deploy.operations import cluster_mode, recovery, scale_local, shutdown
 from manage.local_platform import LocalPlatform
 from manage.steps import StepOutcome
 from node.backups import attempts
@@ -192,7 +193,7 @@ def test_recover_fails_if_a_new_primary_has_died(cluster, monkeypatch, alive):
 
 @pytest.fixture
 def group(tmp_path):
-    yield lambda *settings: group_with_a_key(tmp_path, *settings)
+    yield partial(group_with_a_key, tmp_path)
     kill_leftovers(tmp_path)
 
 
@@ -283,6 +284,44 @@ def test_enable_cluster_outlasts_a_lost_connection_during_its_rewrite(group):
 
     assert (done.returncode, "did not rewrite its files" in done.stdout) == (0, True), done
     assert (alone.call("GET", "k"), alone.call("INFO", "cluster")["cluster_enabled"]) == (b"precious", 1)
+
+
+@pytest.mark.long
+def test_enable_cluster_asks_the_other_nodes_if_the_first_is_silent(group):
+    pair = group(replicas=1)
+    pair.whole()
+    words = ("enable-cluster", "--dir", str(pair.directory))
+    with pair.client(pair.primary, db=1) as other:
+        other.set("stray", 1)
+        assert other.wait(1, 0) == 1
+    assert pair.hurt_primary(signal.SIGSTOP)[0] == pair.nodes[0]
+
+    for options in (["--yes"], ["--force"]):
+        done = grapevine(*words, *options)
+        assert (done.returncode, "keys in db1" in done.stderr) == (1, True), done
+
+    with pair.client(pair.primary, db=1) as other:
+        other.flushdb()
+    done = grapevine(*words, "--force")
+    assert (done.returncode, f"databases of node-{pair.nodes[0]}" in done.stderr) == (1, True), done
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("appendonly", ["yes", "no"])
+def test_enable_cluster_names_a_file_that_a_node_cannot_write(group, appendonly):
+    alone = group("appendonly=no")
+    alone.call("SAVE")
+    alone.call("SET", "large", os.urandom(2_000_000))
+    resource.prlimit(alone.call("INFO")["process_id"], resource.RLIMIT_FSIZE, (1_000_000, 1_000_000))
+    alone.call("CONFIG", "SET", "appendonly", appendonly)
+
+    async def renew():
+        with trio.fail_after(60):
+            await cluster_mode._renew_files(Address("127.0.0.1", alone.nodes[0]))
+
+    file = "the AOF" if appendonly == "yes" else ".*dump.rdb"
+    with logged_in(alone.nodes[0]), pytest.raises(Failed, match=f"cannot write {file}"):
+        trio.run(renew)
 
 
 @pytest.mark.long
