@@ -15,7 +15,7 @@ from client.inspection.node_view import NodeView, observe_all
 from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.machines.primaries import Failover, failovers_to_spread
-from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading
+from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch, is_loading
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -40,13 +40,14 @@ async def fail_over(
         old, new = each.primary.address, each.successor.address
         reporter.note(f"{new} {'would take' if dry_run else 'takes'} over from {old}")
         deadline_s, refusal = trio.current_time() + HEALTHY_S, "see their logs"
+        loading = LoadingWatch()
         while not dry_run:
             if stop.is_set():
                 raise Interrupted
             former, successor = (await observe_all([old, new])).values()
             if _has_taken_over(successor, former):
                 break
-            if is_loading(former):
+            if loading.sees_progress({old: former}):
                 deadline_s = trio.current_time() + HEALTHY_S
             if trio.current_time() > deadline_s:
                 raise Failed(f"the failover from {old} to {new} does not finish: {refusal}")

@@ -34,7 +34,7 @@ from deploy.machines.survey import Survey, survey_when_ready
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import room_warning
-from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading
+from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch
 from deploy.operations.scale_remote import MORE, SHAPE_TIMEOUT_MS
 from gossip.shape import Shape
 from node.version import is_at_least
@@ -191,11 +191,12 @@ class _Removal:
         """Returns the views of the nodes, once they have nothing left to do."""
         addresses = [each.address for each in self.found.views if each.role != "router"]
         last, since_s = "", trio.current_time()
+        loading = LoadingWatch()
         while not self.stop.is_set():
             seen = await observe_all(addresses)
             views = [each for each in seen.values() if isinstance(each, NodeView)]
             pending = self._pending(views)
-            if pending != last or any(map(is_loading, seen.values())):
+            if loading.sees_progress(seen) or pending != last:
                 last, since_s = pending, trio.current_time()
             waited_s = trio.current_time() - since_s
             if not pending and waited_s >= CALM_S:

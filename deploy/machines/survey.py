@@ -18,7 +18,7 @@ from client.inspection.node_view import NodeView, Views
 from client.slot_moves import Interrupted
 from client.topology import Address, parse_address
 from deploy.local.reshaping import dead_nodes
-from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading
+from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -73,8 +73,9 @@ async def survey_when_ready(
     seen = await members_at(address)
     names = await _names_of(machine, seen, even_former)
     deadline_s = trio.current_time() + HEALTHY_S
+    loading = LoadingWatch()
     while (found := divide(seen, names)).obstacles:
-        if any(map(is_loading, seen.values())):
+        if loading.sees_progress(seen):
             deadline_s = trio.current_time() + HEALTHY_S
         if trio.current_time() > deadline_s:
             raise Failed(f"the cluster cannot do without {machine} now: {'; '.join(found.obstacles)}")

@@ -34,8 +34,8 @@ from deploy.operations.rolling import (
     HEALTHY_S,
     ORDER,
     POLL_S,
+    LoadingWatch,
     describe_changes,
-    is_loading,
     own_parameters,
     wait_healthy,
     wait_out_leases,
@@ -158,6 +158,7 @@ async def _wait_for_restart(old: NodeView) -> NodeView:
     """
     address = old.address
     began_s = answered_s = trio.current_time()
+    loading = LoadingWatch()
     while True:
         view = (await observe_all([address], TIMEOUT_MS))[address]
         now_s = trio.current_time()
@@ -172,7 +173,7 @@ async def _wait_for_restart(old: NodeView) -> NodeView:
                 END_S if view.info.get("grapevine_shutdown") == Unsaved.SAVING.value else HEALTHY_S
             ):
                 raise Failed(f"{address} is still the same process: see its log, or check --exec")
-        elif is_loading(view):
+        elif loading.sees_progress({address: view}):
             answered_s = now_s
         elif now_s - answered_s > HEALTHY_S:
             raise Failed(

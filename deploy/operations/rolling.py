@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
@@ -10,7 +11,7 @@ import trio
 
 from client.call import call_ok
 from client.connection import TIMEOUT_MS
-from client.errors import Failed
+from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.health import HEALTH, find_troubles
 from client.inspection.member_health import ProblemKind, disk_failure
 from client.inspection.node_view import NodeView, observe_all
@@ -24,6 +25,7 @@ POLL_S: Final = 0.2
 HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
 DISK_S: Final = 10.0  # for a node to try its disk again; after that only an operator can help
 END_S: Final = 600.0  # for a process to save its data and end
+CRASH_LOOP_EXITS: Final = 3  # of one member during one wait
 ORDER: Final = ("replica", "primary", "router")
 
 
@@ -33,6 +35,28 @@ class Unhealthy(Failed):
     def __init__(self, troubles: Sequence[str]) -> None:
         self.troubles = "; ".join(troubles)
         super().__init__(f"the cluster is not healthy, so no other node is stopped: {self.troubles}")
+
+
+class LoadingWatch:
+    """Tells one wait whether a member is loading, which extends its time limit.
+
+    A member that dies of its data loads it again at each start, so it would extend the limit for ever.
+    """
+
+    def __init__(self) -> None:
+        self._running: set[Address] = set()
+        self._exits = Counter[Address]()
+
+    def sees_progress(self, seen: Mapping[Address, NodeView | str]) -> bool:
+        """Whether a member loads or copies data, and is not in a crash loop. Call it with each poll."""
+        for address, view in seen.items():
+            if isinstance(view, NodeView) or is_loading(view):
+                self._running.add(address)
+            elif obstacle_of(view) is Obstacle.REFUSED and address in self._running:
+                self._running.remove(address)
+                self._exits[address] += 1
+
+        return any(is_loading(view) and self._exits[at] < CRASH_LOOP_EXITS for at, view in seen.items())
 
 
 async def wait_healthy(
@@ -56,6 +80,7 @@ async def wait_healthy(
     deadline_s = trio.current_time() + limit_s
     kinds = {ProblemKind.NO_ANSWER} if only_answers else HEALTH
     disks_worked_s = trio.current_time()
+    loading = LoadingWatch()
     while True:
         check()
         seen = await observe_all(addresses, TIMEOUT_MS)
@@ -64,7 +89,7 @@ async def wait_healthy(
         troubles = find_troubles(seen, kinds)
         if not troubles:
             return views
-        if any(map(is_loading, seen.values())):
+        if loading.sees_progress(seen):
             deadline_s = trio.current_time() + limit_s
         if only_answers or not any(disk_failure(view.info) for view in views.values()):
             disks_worked_s = trio.current_time()

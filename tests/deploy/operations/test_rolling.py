@@ -1,17 +1,22 @@
 """The checks before a rolling restart."""
 
 from dataclasses import replace
+from itertools import cycle
 
 import pytest
 import trio
 
-from client.errors import Failed
+from client.errors import Failed, Obstacle, Reason
 from client.topology import Address
 from deploy.operations import rolling
 from deploy.operations.stopping import is_last_copy
 from tests.support.views import node_views
 
 ADDRESSES = [Address("127.0.0.1", port) for port in range(7000, 7004)]
+LOADING = "answers CLUSTER NODES with: LOADING Redis is loading the dataset in memory"
+REFUSED = Reason("Connection refused", Obstacle.REFUSED)
+SILENT = Reason("no reply", Obstacle.TIMEOUT)
+SYNCING = replace(node_views(ADDRESSES)[2], loading=True)
 
 
 @pytest.mark.parametrize(
@@ -27,11 +32,32 @@ def test_a_replica_protects_its_primary_only_if_it_may_be_promoted(info, alone):
 
 async def test_the_time_in_which_a_node_reads_its_files_does_not_count(monkeypatch, autojump_clock):
     async def observe_all(addresses, _timeout_ms):
-        loading = "answers CLUSTER NODES with: LOADING Redis is loading the dataset in memory"
-        return dict.fromkeys(addresses, loading if trio.current_time() < 100 else "Connection refused")
+        return dict.fromkeys(addresses, LOADING if trio.current_time() < 100 else REFUSED)
 
     monkeypatch.setattr(rolling, "observe_all", observe_all)
     monkeypatch.setattr(rolling, "POLL_S", 25)
     with pytest.raises(Failed, match="not healthy"):
         await rolling.wait_healthy({ADDRESSES[0]: "node"})
     assert autojump_clock.current_time() == 150  # the first poll that is over a minute after the last LOADING
+
+
+@pytest.mark.parametrize("run", [[LOADING], [SYNCING], [LOADING, SILENT], [LOADING, SYNCING]])
+@pytest.mark.parametrize("polls_down", [1, 20])
+async def test_a_crash_loop_does_not_count_as_loading(monkeypatch, autojump_clock, run, polls_down):
+    answers = cycle([*run, *[REFUSED] * polls_down])
+
+    async def observe_all(addresses, _timeout_ms):
+        return dict.fromkeys(addresses, next(answers))
+
+    monkeypatch.setattr(rolling, "observe_all", observe_all)
+    with trio.fail_after(2 * rolling.HEALTHY_S), pytest.raises(rolling.Unhealthy):
+        await rolling.wait_healthy([SYNCING.address])
+
+
+def test_loading_counts_despite_timeouts_one_restart_and_a_neighbours_crash_loop():
+    watch = rolling.LoadingWatch()
+    slow = [LOADING, REFUSED, REFUSED, REFUSED, *[LOADING, SILENT] * 10, SYNCING]
+    for first, second in zip(slow, cycle([LOADING, REFUSED])):
+        progress = watch.sees_progress({ADDRESSES[0]: first, ADDRESSES[1]: second})
+        assert progress or first in (REFUSED, SILENT)
+    assert not watch.sees_progress({ADDRESSES[1]: LOADING})
