@@ -50,7 +50,8 @@ async def test_a_crash_loop_does_not_count_as_loading(monkeypatch, autojump_cloc
         return dict.fromkeys(addresses, next(answers))
 
     monkeypatch.setattr(rolling, "observe_all", observe_all)
-    with trio.fail_after(2 * rolling.HEALTHY_S), pytest.raises(rolling.Unhealthy):
+    monkeypatch.setattr(rolling, "POLL_S", 2)
+    with trio.fail_after(3 * rolling.HEALTHY_S), pytest.raises(rolling.Unhealthy):
         await rolling.wait_healthy([SYNCING.address])
 
 
