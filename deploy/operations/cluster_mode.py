@@ -26,6 +26,7 @@ from deploy.local.own_members import refuse_neighbours
 from deploy.local.processes import send_signal
 from deploy.local.record import ClusterRecord, RecordError
 from deploy.operations.restart_local import LAUNCHER_S, RollingRestart
+from deploy.operations.rolling import DISK_S
 from deploy.operations.scale_local import scaling_alone
 from node.config.config import ConfigError
 
@@ -157,13 +158,17 @@ async def _until_idle(connection: Connection) -> Mapping[str, str]:
     """Waits until the node writes no snapshot and rewrites no AOF. Returns its INFO persistence.
 
     Raises:
-        Failed: its disk fails. The node then tries again and again, so it never becomes idle.
+        Failed: its disk fails for DISK_S. The node tries again and again, so it would never become idle.
     """
+    disk_worked_s = trio.current_time()
     while True:
         info = parse_info(await connection.request("INFO", "persistence"), connection.address)
         if "1" not in map(info.get, BUSY_FIELDS):
             return info
-        if failure := disk_failure(info):
+
+        if not (failure := disk_failure(info)):
+            disk_worked_s = trio.current_time()
+        elif trio.current_time() > disk_worked_s + DISK_S:
             raise Failed(f"{connection.address} {failure}: see its log, and whether the disk is full")
         await trio.sleep(POLL_INTERVAL_S)
 

@@ -21,6 +21,7 @@ import trio
 from chaos.lifecycle.interruption import HIT, Interruption
 from client.connection import Connection, ConnectionLost
 from client.errors import Failed
+from client.inspection.member_health import disk_failure
 from client.inspection.node_view import observe
 from client.ports import free_ports
 from client.resp import ErrorReply
@@ -306,6 +307,11 @@ def test_enable_cluster_asks_the_other_nodes_if_the_first_is_silent(group):
     assert (done.returncode, f"databases of node-{pair.nodes[0]}" in done.stderr) == (1, True), done
 
 
+async def renew_files(group):
+    with trio.fail_after(60):
+        await cluster_mode._renew_files(Address("127.0.0.1", group.nodes[0]))
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("appendonly", ["yes", "no"])
 def test_enable_cluster_names_a_file_that_a_node_cannot_write(group, appendonly):
@@ -315,13 +321,31 @@ def test_enable_cluster_names_a_file_that_a_node_cannot_write(group, appendonly)
     resource.prlimit(alone.call("INFO")["process_id"], resource.RLIMIT_FSIZE, (1_000_000, 1_000_000))
     alone.call("CONFIG", "SET", "appendonly", appendonly)
 
-    async def renew():
-        with trio.fail_after(60):
-            await cluster_mode._renew_files(Address("127.0.0.1", alone.nodes[0]))
-
     file = "the AOF" if appendonly == "yes" else ".*dump.rdb"
     with logged_in(alone.nodes[0]), pytest.raises(Failed, match=f"cannot write {file}"):
-        trio.run(renew)
+        trio.run(renew_files, alone)
+
+
+@pytest.mark.long
+def test_enable_cluster_outlasts_a_disk_that_fails_briefly(group, monkeypatch):
+    alone = group("appendonly=no")
+    alone.call("SET", "large", os.urandom(2_000_000))
+    limit_files = partial(resource.prlimit, alone.call("INFO")["process_id"], resource.RLIMIT_FSIZE)
+    limit_files((1_000_000, resource.RLIM_INFINITY))
+    alone.call("CONFIG", "SET", "appendonly", "yes")
+    failures = []
+
+    def repair_once_noticed(info):
+        if failure := disk_failure(info):
+            failures.append(failure)
+            limit_files((resource.RLIM_INFINITY, resource.RLIM_INFINITY))
+        return failure
+
+    monkeypatch.setattr(cluster_mode, "disk_failure", repair_once_noticed)
+    with logged_in(alone.nodes[0]):
+        trio.run(renew_files, alone)
+    assert failures
+    assert alone.call("INFO", "persistence")["aof_last_bgrewrite_status"] == "ok"
 
 
 @pytest.mark.long
