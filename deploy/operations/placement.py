@@ -17,7 +17,7 @@ from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe_all
 from client.slot_moves import Interrupted
 from client.topology import Address
-from deploy.operations.rolling import HEALTHY_S, POLL_S, is_in_sync, is_loading, parameters, wait_healthy
+from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch, is_in_sync, parameters, wait_healthy
 from node.slots.placement_repair import Copy, next_repair
 
 if TYPE_CHECKING:
@@ -92,9 +92,10 @@ async def _replicate(primaries: dict[Address, str], reporter: Reporter, stop: tr
         await call_ok(address, "CLUSTER", "REPLICATE", primary_id, timeout_ms=ROLE_MS)
     for address in primaries:
         deadline_s = trio.current_time() + HEALTHY_S
+        loading = LoadingWatch()
         while True:
             view = (await observe_all([address], ROLE_MS))[address]
-            if is_loading(view):
+            if loading.sees_progress({address: view}):
                 deadline_s = trio.current_time() + HEALTHY_S
             elif isinstance(view, NodeView) and view.primary_id and view.link_up and await is_in_sync(view):
                 break

@@ -25,7 +25,7 @@ POLL_S: Final = 0.2
 HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
 DISK_S: Final = 10.0  # for a node to try its disk again; after that only an operator can help
 END_S: Final = 600.0  # for a process to save its data and end
-CRASH_LOOP_EXITS: Final = 3  # of one member during one wait
+LOADS_MAX: Final = 6  # by one member in one wait; a start can take two: its files, then a full sync
 ORDER: Final = ("replica", "primary", "router")
 
 
@@ -40,23 +40,34 @@ class Unhealthy(Failed):
 class LoadingWatch:
     """Tells one wait whether a member is loading, which extends its time limit.
 
-    A member that dies of its data loads it again at each start, so it would extend the limit for ever.
+    A member that dies of its data, or whose primary dies of sending it, begins again and again. That would
+    extend the limit for ever.
     """
 
     def __init__(self) -> None:
-        self._running: set[Address] = set()
-        self._exits = Counter[Address]()
+        self._loading: set[Address] = set()
+        self._loads = Counter[Address]()
 
     def sees_progress(self, seen: Mapping[Address, NodeView | str]) -> bool:
-        """Whether a member loads or copies data, and is not in a crash loop. Call it with each poll."""
-        for address, view in seen.items():
-            if isinstance(view, NodeView) or is_loading(view):
-                self._running.add(address)
-            elif obstacle_of(view) is Obstacle.REFUSED and address in self._running:
-                self._running.remove(address)
-                self._exits[address] += 1
+        """Whether a member loads or copies data. Call it with the result of each poll.
 
-        return any(is_loading(view) and self._exits[at] < CRASH_LOOP_EXITS for at, view in seen.items())
+        Raises:
+            Unhealthy: a member has begun more than LOADS_MAX times.
+        """
+        for address, view in seen.items():
+            if is_loading(view):
+                self._note_load(address)
+            elif obstacle_of(view) is not Obstacle.TIMEOUT:  # a slow member may still be loading
+                self._loading.discard(address)
+
+        return any(map(is_loading, seen.values()))
+
+    def _note_load(self, address: Address) -> None:
+        if address not in self._loading:
+            self._loading.add(address)
+            self._loads[address] += 1
+        if self._loads[address] > LOADS_MAX:
+            raise Unhealthy([f"{address} keeps loading its data anew: see its log, and its primary's"])
 
 
 async def wait_healthy(
@@ -74,7 +85,7 @@ async def wait_healthy(
         limit_s: None for HEALTHY_S.
         only_answers: any state will do.
     Raises:
-        Unhealthy: not in time.
+        Unhealthy: not in time, or a member keeps loading its data anew.
     """
     limit_s = HEALTHY_S if limit_s is None else limit_s
     deadline_s = trio.current_time() + limit_s

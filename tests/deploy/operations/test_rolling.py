@@ -16,7 +16,9 @@ ADDRESSES = [Address("127.0.0.1", port) for port in range(7000, 7004)]
 LOADING = "answers CLUSTER NODES with: LOADING Redis is loading the dataset in memory"
 REFUSED = Reason("Connection refused", Obstacle.REFUSED)
 SILENT = Reason("no reply", Obstacle.TIMEOUT)
-SYNCING = replace(node_views(ADDRESSES)[2], loading=True)
+CLOSED = Reason("closed the connection", Obstacle.CLOSED)
+UNLINKED = replace(node_views(ADDRESSES)[2], link_up=False)
+SYNCING = replace(UNLINKED, loading=True)
 
 
 @pytest.mark.parametrize(
@@ -41,24 +43,21 @@ async def test_the_time_in_which_a_node_reads_its_files_does_not_count(monkeypat
     assert autojump_clock.current_time() == 150  # the first poll that is over a minute after the last LOADING
 
 
-@pytest.mark.parametrize("run", [[LOADING], [SYNCING], [LOADING, SILENT], [LOADING, SYNCING]])
-@pytest.mark.parametrize("polls_down", [1, 20])
-async def test_a_crash_loop_does_not_count_as_loading(monkeypatch, autojump_clock, run, polls_down):
-    answers = cycle([*run, *[REFUSED] * polls_down])
+@pytest.mark.parametrize("run", [[LOADING], [SYNCING], [LOADING, SILENT], [LOADING, UNLINKED, SYNCING]])
+@pytest.mark.parametrize("pause", [[REFUSED], [CLOSED] * 5, [UNLINKED], [SILENT, UNLINKED]])
+async def test_a_load_that_keeps_failing_ends_the_wait(monkeypatch, autojump_clock, run, pause):
+    answers = cycle([*run, *pause])
 
     async def observe_all(addresses, _timeout_ms):
         return dict.fromkeys(addresses, next(answers))
 
     monkeypatch.setattr(rolling, "observe_all", observe_all)
-    monkeypatch.setattr(rolling, "POLL_S", 2)
-    with trio.fail_after(3 * rolling.HEALTHY_S), pytest.raises(rolling.Unhealthy):
+    with trio.fail_after(rolling.HEALTHY_S), pytest.raises(rolling.Unhealthy, match="loading its data anew"):
         await rolling.wait_healthy([SYNCING.address])
 
 
-def test_loading_counts_despite_timeouts_one_restart_and_a_neighbours_crash_loop():
+def test_loading_counts_despite_timeouts_and_a_few_restarts():
     watch = rolling.LoadingWatch()
-    slow = [LOADING, REFUSED, REFUSED, REFUSED, *[LOADING, SILENT] * 10, SYNCING]
-    for first, second in zip(slow, cycle([LOADING, REFUSED])):
-        progress = watch.sees_progress({ADDRESSES[0]: first, ADDRESSES[1]: second})
-        assert progress or first in (REFUSED, SILENT)
-    assert not watch.sees_progress({ADDRESSES[1]: LOADING})
+    start = [*[LOADING, SILENT] * 10, UNLINKED, *[SYNCING, SILENT] * 10, REFUSED]
+    for view in start * 3:
+        assert watch.sees_progress(dict.fromkeys(ADDRESSES, view)) == (view in (LOADING, SYNCING))
