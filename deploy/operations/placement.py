@@ -17,7 +17,15 @@ from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe_all
 from client.slot_moves import Interrupted
 from client.topology import Address
-from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch, is_in_sync, parameters, wait_healthy
+from deploy.operations.rolling import (
+    HEALTHY_S,
+    POLL_S,
+    LoadingWatch,
+    is_in_sync,
+    is_loading,
+    parameters,
+    wait_healthy,
+)
 from node.slots.placement_repair import Copy, next_repair
 
 if TYPE_CHECKING:
@@ -97,7 +105,7 @@ async def _replicate(primaries: dict[Address, str], reporter: Reporter, stop: tr
             view = (await observe_all([address], ROLE_MS))[address]
             if loading.sees_progress({address: view}):
                 deadline_s = trio.current_time() + HEALTHY_S
-            elif isinstance(view, NodeView) and view.primary_id and view.link_up and await is_in_sync(view):
+            elif isinstance(view, NodeView) and await _is_ready_replica(view):
                 break
             if stop.is_set():
                 raise Interrupted
@@ -136,3 +144,7 @@ async def _why_no_swap(views: Sequence[NodeView]) -> str:
 def _warn(views: Sequence[NodeView], reporter: Reporter, remedy: str) -> None:
     for each in crowded_shards(views):
         reporter.note(f"warning: {each.text}. {remedy}")
+
+
+async def _is_ready_replica(view: NodeView) -> bool:
+    return bool(view.primary_id) and view.link_up and not is_loading(view) and await is_in_sync(view)

@@ -49,25 +49,15 @@ class LoadingWatch:
         self._loads = Counter[Address]()
 
     def sees_progress(self, seen: Mapping[Address, NodeView | str]) -> bool:
-        """Whether a member loads or copies data. Call it with the result of each poll.
-
-        Raises:
-            Unhealthy: a member has begun more than LOADS_MAX times.
-        """
+        """Whether a member loads or copies data, and has begun at most LOADS_MAX times. Give it each poll."""
         for address, view in seen.items():
             if is_loading(view):
-                self._note_load(address)
+                self._loads[address] += address not in self._loading
+                self._loading.add(address)
             elif obstacle_of(view) is not Obstacle.TIMEOUT:  # a slow member may still be loading
                 self._loading.discard(address)
 
-        return any(map(is_loading, seen.values()))
-
-    def _note_load(self, address: Address) -> None:
-        if address not in self._loading:
-            self._loading.add(address)
-            self._loads[address] += 1
-        if self._loads[address] > LOADS_MAX:
-            raise Unhealthy([f"{address} keeps loading its data anew: see its log, and its primary's"])
+        return any(is_loading(view) and self._loads[at] <= LOADS_MAX for at, view in seen.items())
 
 
 async def wait_healthy(
@@ -85,7 +75,7 @@ async def wait_healthy(
         limit_s: None for HEALTHY_S.
         only_answers: any state will do.
     Raises:
-        Unhealthy: not in time, or a member keeps loading its data anew.
+        Unhealthy: not in time.
     """
     limit_s = HEALTHY_S if limit_s is None else limit_s
     deadline_s = trio.current_time() + limit_s

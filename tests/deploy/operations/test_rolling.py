@@ -52,8 +52,20 @@ async def test_a_load_that_keeps_failing_ends_the_wait(monkeypatch, autojump_clo
         return dict.fromkeys(addresses, next(answers))
 
     monkeypatch.setattr(rolling, "observe_all", observe_all)
-    with trio.fail_after(rolling.HEALTHY_S), pytest.raises(rolling.Unhealthy, match="loading its data anew"):
+    monkeypatch.setattr(rolling, "POLL_S", 2)
+    with trio.fail_after(3 * rolling.HEALTHY_S), pytest.raises(rolling.Unhealthy):
         await rolling.wait_healthy([SYNCING.address])
+
+
+async def test_a_failing_sync_does_not_end_the_wait_for_another_members_answer(monkeypatch, autojump_clock):
+    syncs, primary = cycle([SYNCING, UNLINKED]), node_views(ADDRESSES)[0]
+
+    async def observe_all(_addresses, _timeout_ms):
+        answer = primary if trio.current_time() > 10 else REFUSED
+        return {SYNCING.address: next(syncs), primary.address: answer}
+
+    monkeypatch.setattr(rolling, "observe_all", observe_all)
+    assert primary.address in await rolling.wait_healthy(ADDRESSES, only_answers=True)
 
 
 def test_loading_counts_despite_timeouts_and_a_few_restarts():
