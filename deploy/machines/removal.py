@@ -8,6 +8,7 @@ Each step starts from what the cluster reports, so the same command resumes afte
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 
 MACHINES_MIN: Final = 3  # with fewer, one machine holds a majority of the voters
 CALM_S: Final = 1.0  # for the members' reports to show a new shape
+REPEATS_MAX: Final = 6  # of one pending step; a node that keeps crashing brings the same ones back for ever
 
 
 async def remove(
@@ -190,20 +192,27 @@ class _Removal:
     async def _wait_for_shape(self) -> list[NodeView]:
         """Returns the views of the nodes, once they have nothing left to do."""
         addresses = [each.address for each in self.found.views if each.role != "router"]
-        last, since_s = "", trio.current_time()
+        last, repeats = "", Counter[str]()
+        changed_s = progressed_s = trio.current_time()
         loading = LoadingWatch()
         while not self.stop.is_set():
             seen = await observe_all(addresses)
             views = [each for each in seen.values() if isinstance(each, NodeView)]
-            pending = self._pending(views)
-            if loading.sees_progress(seen) or pending != last:
-                last, since_s = pending, trio.current_time()
-            waited_s = trio.current_time() - since_s
-            if not pending and waited_s >= CALM_S:
+            pending, now_s = self._pending(views), trio.current_time()
+
+            if loading.sees_progress(seen):
+                changed_s = progressed_s = now_s
+            if pending != last:
+                last, changed_s = pending, now_s
+                repeats[pending] += 1
+                if repeats[pending] <= REPEATS_MAX:
+                    progressed_s = now_s
+
+            if not pending and now_s - changed_s >= CALM_S:
                 return views
-            if waited_s > HEALTHY_S:
+            if pending and now_s - progressed_s > HEALTHY_S:
                 await self._check_progress(views, pending)
-                since_s = trio.current_time()
+                progressed_s = trio.current_time()
             self.reporter.progress(f"removing {self.machine}: {pending or 'final check'}")
             await trio.sleep(CALM_S)  # each poll costs every node a TLS handshake
         raise Interrupted
