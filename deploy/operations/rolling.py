@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 import trio
@@ -37,27 +38,46 @@ class Unhealthy(Failed):
         super().__init__(f"the cluster is not healthy, so no other node is stopped: {self.troubles}")
 
 
+@dataclass(slots=True)
+class _Loads:
+    """One member's loads in one wait. `began_s` is None between two loads."""
+
+    count: int = 0
+    began_s: float | None = None
+    longest_s: float = 0.0
+    run_id: str = ""
+
+    def is_progress(self, view: NodeView | str, now_s: float) -> bool:
+        """Notes one poll. Returns whether it shows one of the first loads, or the longest so far."""
+        if isinstance(view, NodeView) and (run_id := view.info.get("run_id", "")) != self.run_id:
+            self.began_s, self.run_id = None, run_id
+        if not is_loading(view):
+            if obstacle_of(view) is not Obstacle.TIMEOUT:  # a slow member may still be loading
+                self.began_s = None
+            return False
+
+        if self.began_s is None:
+            self.count, self.began_s = self.count + 1, now_s
+        is_longest = now_s - self.began_s > self.longest_s
+        self.longest_s = max(self.longest_s, now_s - self.began_s)
+        return self.count <= LOADS_MAX or is_longest
+
+
 class LoadingWatch:
     """Tells one wait whether a member is loading, which extends its time limit.
 
     A member that dies of its data, or whose primary dies of sending it, begins again and again. That would
-    extend the limit for ever.
+    extend the limit for ever. So after LOADS_MAX loads, one counts only once it outlasts all earlier ones.
     """
 
     def __init__(self) -> None:
-        self._loading: set[Address] = set()
-        self._loads = Counter[Address]()
+        self._loads = defaultdict[Address, _Loads](_Loads)
 
     def sees_progress(self, seen: Mapping[Address, NodeView | str]) -> bool:
-        """Whether a member loads or copies data, and has begun at most LOADS_MAX times. Give it each poll."""
-        for address, view in seen.items():
-            if is_loading(view):
-                self._loads[address] += address not in self._loading
-                self._loading.add(address)
-            elif obstacle_of(view) is not Obstacle.TIMEOUT:  # a slow member may still be loading
-                self._loading.discard(address)
-
-        return any(is_loading(view) and self._loads[at] <= LOADS_MAX for at, view in seen.items())
+        """Whether a member's load or full sync counts as progress. Give it each poll."""
+        now_s = trio.current_time()
+        verdicts = [self._loads[address].is_progress(view, now_s) for address, view in seen.items()]
+        return any(verdicts)
 
 
 async def wait_healthy(

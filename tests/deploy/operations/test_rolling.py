@@ -1,7 +1,7 @@
 """The checks before a rolling restart."""
 
 from dataclasses import replace
-from itertools import cycle
+from itertools import count, cycle
 
 import pytest
 import trio
@@ -68,8 +68,29 @@ async def test_a_failing_sync_does_not_end_the_wait_for_another_members_answer(m
     assert primary.address in await rolling.wait_healthy(ADDRESSES, only_answers=True)
 
 
-def test_loading_counts_despite_timeouts_and_a_few_restarts():
+async def test_loading_counts_despite_timeouts_and_a_few_restarts():
     watch = rolling.LoadingWatch()
     start = [*[LOADING, SILENT] * 10, UNLINKED, *[SYNCING, SILENT] * 10, REFUSED]
     for view in start * 3:
         assert watch.sees_progress(dict.fromkeys(ADDRESSES, view)) == (view in (LOADING, SYNCING))
+
+
+async def test_a_load_that_outlasts_the_failed_ones_counts(autojump_clock):
+    watch, verdicts = rolling.LoadingWatch(), []
+    for view in [*[*[SYNCING] * 3, UNLINKED] * 10, *[SYNCING] * 100]:
+        verdicts.append(watch.sees_progress({SYNCING.address: view}))
+        await trio.sleep(1)
+    assert verdicts[-100:] == [False] * 3 + [True] * 97
+
+
+async def test_a_new_process_begins_a_new_load_although_it_only_timed_out(monkeypatch, autojump_clock):
+    runs = ([replace(SYNCING, info={"run_id": str(run)})] * 7 + [SILENT] * 7 for run in count())
+    answers = (answer for run in runs for answer in run)
+
+    async def observe_all(addresses, _timeout_ms):
+        return dict.fromkeys(addresses, next(answers))
+
+    monkeypatch.setattr(rolling, "observe_all", observe_all)
+    monkeypatch.setattr(rolling, "POLL_S", 2)
+    with trio.fail_after(5 * rolling.HEALTHY_S), pytest.raises(rolling.Unhealthy):
+        await rolling.wait_healthy([SYNCING.address])
