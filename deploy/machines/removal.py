@@ -8,8 +8,8 @@ Each step starts from what the cluster reports, so the same command resumes afte
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
@@ -35,7 +35,7 @@ from deploy.machines.survey import Survey, survey_when_ready
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import room_warning
-from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch
+from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch, is_loading
 from deploy.operations.scale_remote import MORE, SHAPE_TIMEOUT_MS
 from gossip.shape import Shape
 from node.version import is_at_least
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 MACHINES_MIN: Final = 3  # with fewer, one machine holds a majority of the voters
 CALM_S: Final = 1.0  # for the members' reports to show a new shape
-REPEATS_MAX: Final = 6  # of one pending step; a node that keeps crashing brings the same ones back for ever
+RESTARTS_MAX: Final = 3  # of one node in one wait; with more, it keeps crashing
 
 
 async def remove(
@@ -187,38 +187,50 @@ class _Removal:
 
     async def _end_with(self, shape: Shape) -> None:
         """Leaves no member marked as spare, and no wanted shape where there was none."""
-        await (self._send("SHAPE", "NONE") if self.asked.shape is None else self._want(shape, ()))
+        words = ("NONE",) if self.asked.shape is None else (shape.shards, shape.replicas, "WITHOUT")
+        staying = [each.address for each in self.found.elsewhere if each.role != "router"]
+        *first, last = dict.fromkeys([self.asked.address, *staying])
+        for address in first:
+            with suppress(Refused):  # its crashes may be why the removal ends, and any node can do this
+                await call_ok(address, "CLUSTER", "SHAPE", *words, timeout_ms=SHAPE_TIMEOUT_MS)
+                return
+        await call_ok(last, "CLUSTER", "SHAPE", *words, timeout_ms=SHAPE_TIMEOUT_MS)
 
     async def _wait_for_shape(self) -> list[NodeView]:
         """Returns the views of the nodes, once they have nothing left to do."""
         addresses = [each.address for each in self.found.views if each.role != "router"]
-        last, repeats = "", Counter[str]()
+        last, earlier = "", set[str]()
         changed_s = progressed_s = trio.current_time()
-        loading = LoadingWatch()
+        loading, runs = LoadingWatch(), defaultdict[Address, set[str]](set)
         while not self.stop.is_set():
             seen = await observe_all(addresses)
             views = [each for each in seen.values() if isinstance(each, NodeView)]
-            pending, now_s = self._pending(views), trio.current_time()
+            pending, now_s = self._pending(seen), trio.current_time()
+            for each in views:
+                runs[each.address].add(each.info.get("run_id", ""))
+            crashing = [at for at, ids in runs.items() if len(ids) > 1 + RESTARTS_MAX]
 
             if loading.sees_progress(seen):
-                changed_s = progressed_s = now_s
+                progressed_s = now_s
             if pending != last:
-                last, changed_s = pending, now_s
-                repeats[pending] += 1
-                if repeats[pending] <= REPEATS_MAX:
+                if not crashing or pending not in earlier:  # each crash brings the same steps back
                     progressed_s = now_s
+                last, changed_s = pending, now_s
+                earlier.add(pending)
 
             if not pending and now_s - changed_s >= CALM_S:
                 return views
             if pending and now_s - progressed_s > HEALTHY_S:
-                await self._check_progress(views, pending)
+                hints = (f"{at} keeps restarting: see its log" for at in crashing)
+                await self._check_progress(views, "; ".join([pending, *hints]))
                 progressed_s = trio.current_time()
             self.reporter.progress(f"removing {self.machine}: {pending or 'final check'}")
             await trio.sleep(CALM_S)  # each poll costs every node a TLS handshake
         raise Interrupted
 
-    def _pending(self, views: Sequence[NodeView]) -> str:
+    def _pending(self, seen: Mapping[Address, NodeView | str]) -> str:
         """What must still happen before the machine's members may go; '' if nothing."""
+        views = [each for each in seen.values() if isinstance(each, NodeView)]
         answered = {each.id: each for each in views}
         for each in self.found.elsewhere:
             if each.role != "router" and each.id not in answered:
@@ -229,6 +241,8 @@ class _Removal:
             return "another client has changed the wanted shape"
         if shape.to_do and not (shape.to_do.endswith(MORE) and self._nodes_left < self.after.nodes):
             return shape.to_do
+        if loading := [address for address, view in seen.items() if is_loading(view)]:
+            return f"waits for {loading[0]} to load its data"
         unsaved = (each for each in views if each.owned and each.number("grapevine_rdb_save_due"))
         return next((f"waits for {each.address} to save the slots that have arrived" for each in unsaved), "")
 

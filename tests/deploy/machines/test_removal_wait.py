@@ -2,11 +2,13 @@
 
 from dataclasses import replace
 from itertools import cycle, product
+from random import Random
 from unittest.mock import Mock
 
 import pytest
 import trio
 
+from client.connection import NotConnected
 from client.errors import Failed, Obstacle, Reason
 from client.inspection.node_view import ShapeView
 from client.topology import Address
@@ -17,41 +19,54 @@ from gossip.shape import Shape
 from tests.support.views import node_views
 
 VIEWS = node_views([Address("127.0.0.1", port) for port in range(7000, 7004)])
-ASKED, REPLICA = VIEWS[0], VIEWS[2]
+ASKED, PRIMARY, REPLICA = VIEWS[:3]
 SHAPE = Shape(2, 1)
+REFUSED = Reason("Connection refused", Obstacle.REFUSED)
+TIMEOUT = Reason("no reply", Obstacle.TIMEOUT)
 BEHIND = f"waits for {REPLICA.address} to be in sync"
 
-# Each state is what the replica answers, and what the cluster has left to do.
-DOWN = (Reason("Connection refused", Obstacle.REFUSED), BEHIND)
-SILENT = (Reason("no reply", Obstacle.TIMEOUT), BEHIND)
+# Each state is what one node answers, and what the cluster has left to do.
+DOWN, SILENT = (REFUSED, BEHIND), (TIMEOUT, BEHIND)
 STARTING = ("answers CLUSTER NODES with: LOADING Redis is loading the dataset in memory", BEHIND)
 FREE = (REPLICA, "1 node to change role")
 UNLINKED = (replace(REPLICA, link_up=False), BEHIND)
 SYNCING = (replace(REPLICA, link_up=False, loading=True), BEHIND)
 DONE = (REPLICA, "")
+SAVING = (replace(PRIMARY, info={"grapevine_rdb_save_due": "1", "rdb_bgsave_in_progress": "1"}), "")
+CRASHES = [DOWN, UNLINKED, SYNCING] * 10
+
+
+def a_removal():
+    return removal._Removal("old", Survey([], VIEWS, {}, {}, []), ASKED, SHAPE, SHAPE, Mock(), trio.Event())
 
 
 @pytest.fixture
 def wait_through(monkeypatch):
-    """Waits for the shape while each poll, one a second, sees the next of these states."""
+    """Waits for the shape while each poll, one a second, sees the next state of a node.
+
+    After DOWN, that node is a new process. Returns the states that are left.
+    """
 
     async def nothing(_address):
         return ""
 
-    async def wait(states):
-        states = iter(states)
+    async def wait(states, node=REPLICA):
+        states, starts = iter(states), 0
 
         async def observe_all(_addresses):
+            nonlocal starts
             answer, to_do = next(states)
+            starts += answer is REFUSED
+            if not isinstance(answer, str):
+                answer = replace(answer, info={**answer.info, "run_id": str(starts)})
             asked = replace(ASKED, shape=ShapeView(SHAPE.shards, SHAPE.replicas, to_do))
-            return {each.address: each for each in VIEWS} | {ASKED.address: asked, REPLICA.address: answer}
+            return {each.address: each for each in VIEWS} | {ASKED.address: asked, node.address: answer}
 
         monkeypatch.setattr(removal, "observe_all", observe_all)
         monkeypatch.setattr(removal, "repeated_failure", nothing)
         monkeypatch.setattr(removal, "is_moving", nothing)
-        found = Survey([], VIEWS, {}, {}, [])
-        run = removal._Removal("old", found, ASKED, SHAPE, SHAPE, Mock(), trio.Event())
-        return await run._wait_for_shape()
+        await a_removal()._wait_for_shape()
+        return list(states)
 
     return wait
 
@@ -59,23 +74,46 @@ def wait_through(monkeypatch):
 async def test_a_node_that_keeps_crashing_ends_the_wait(wait_through, autojump_clock):
     pauses = [[DOWN], [DOWN] * 5, [SILENT, DOWN], [DOWN, STARTING]]
     runs = [[SYNCING], [UNLINKED], [FREE, UNLINKED, SYNCING], [SYNCING, DONE]]
+    error = f"no progress.*: \\w.*; {REPLICA.address} keeps restarting: see its log"
     for pause, run in product(pauses, runs):
-        with trio.fail_after(3 * HEALTHY_S), pytest.raises(Failed, match=r"no progress.*: \w"):
+        with trio.fail_after(3 * HEALTHY_S), pytest.raises(Failed, match=error):
             await wait_through(cycle([*pause, *run]))
 
 
-async def test_a_long_removal_survives_a_node_that_has_crashed_often(wait_through, autojump_clock):
-    crashes = [DOWN, UNLINKED, SYNCING] * 10
-    moves = [(REPLICA, f"{left} slots to move") for left in range(20, 1, -1) for _ in range(30)]
-    assert len(await wait_through([*crashes, *moves, DONE, DONE])) == len(VIEWS)
+@pytest.mark.parametrize(
+    "states",
+    [
+        pytest.param([*[FREE] * 40, *[UNLINKED] * 40] * 10, id="steps come back without a crash"),
+        pytest.param([DOWN, *[FREE] * 40, *[UNLINKED] * 40] * 3, id="three crashes"),
+        pytest.param([SYNCING] * 300, id="a long sync"),
+        pytest.param([*CRASHES, DOWN, *[SYNCING] * 300], id="a long sync after many crashes"),
+        pytest.param([*CRASHES, *[(SYNCING[0], "")] * 300], id="a sync that the cluster does not wait for"),
+        pytest.param(
+            [*CRASHES, *((REPLICA, f"{left} slots to move") for left in range(20, 1, -1) for _ in range(30))],
+            id="slots move after many crashes",
+        ),
+        pytest.param([DONE, FREE] * 10, id="no calm second"),
+    ],
+)
+async def test_the_wait_lasts_until_the_end_of_what_makes_progress(wait_through, autojump_clock, states):
+    assert await wait_through([*states, DONE, DONE]) == []
 
 
-async def test_a_step_that_comes_back_a_few_times_is_progress(wait_through, autojump_clock):
-    slow_round = [*[FREE] * 40, *[UNLINKED] * 40]
-    assert len(await wait_through([*slow_round * removal.REPEATS_MAX, DONE, DONE])) == len(VIEWS)
+@pytest.mark.parametrize("share_of_timeouts", [0, 0.02, 0.1, 0.5])
+async def test_a_long_snapshot_explains_the_wait(wait_through, autojump_clock, share_of_timeouts):
+    rng, saved = Random(1), (PRIMARY, "")
+    states = [(TIMEOUT, "") if rng.random() < share_of_timeouts else SAVING for _ in range(600)]
+    assert await wait_through([*states, saved, saved], PRIMARY) == []
 
 
-async def test_the_wait_ends_only_after_a_calm_second(wait_through, autojump_clock):
-    states = iter([*[DONE, FREE] * 10, DONE, DONE])
-    await wait_through(states)
-    assert not list(states)
+async def test_another_node_restores_the_shape_if_the_asked_one_is_down(monkeypatch):
+    received = []
+
+    async def call(address, *words, timeout_ms):
+        if address == ASKED.address:
+            raise NotConnected(REFUSED)
+        received.append((address, *words))
+
+    monkeypatch.setattr("client.call.call", call)
+    await a_removal()._end_with(SHAPE)
+    assert received == [(PRIMARY.address, "CLUSTER", "SHAPE", "NONE")]
