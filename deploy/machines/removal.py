@@ -9,7 +9,7 @@ Each step starts from what the cluster reports, so the same command resumes afte
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
@@ -35,7 +35,7 @@ from deploy.machines.survey import Survey, survey_when_ready
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import room_warning
-from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch, is_loading
+from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch
 from deploy.operations.scale_remote import MORE, SHAPE_TIMEOUT_MS
 from gossip.shape import Shape
 from node.version import is_at_least
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
 MACHINES_MIN: Final = 3  # with fewer, one machine holds a majority of the voters
 CALM_S: Final = 1.0  # for the members' reports to show a new shape
+ASKED_MAX: Final = 3  # nodes for the last command; each can cost a timeout
 RESTARTS_MAX: Final = 3  # of one node in one wait; with more, it keeps crashing
 
 
@@ -189,7 +190,7 @@ class _Removal:
         """Leaves no member marked as spare, and no wanted shape where there was none."""
         words = ("NONE",) if self.asked.shape is None else (shape.shards, shape.replicas, "WITHOUT")
         staying = [each.address for each in self.found.elsewhere if each.role != "router"]
-        *first, last = dict.fromkeys([self.asked.address, *staying])
+        *first, last = list(dict.fromkeys([self.asked.address, *staying]))[:ASKED_MAX]
         for address in first:
             with suppress(Refused):  # its crashes may be why the removal ends, and any node can do this
                 await call_ok(address, "CLUSTER", "SHAPE", *words, timeout_ms=SHAPE_TIMEOUT_MS)
@@ -205,13 +206,13 @@ class _Removal:
         while not self.stop.is_set():
             seen = await observe_all(addresses)
             views = [each for each in seen.values() if isinstance(each, NodeView)]
-            pending, now_s = self._pending(seen), trio.current_time()
+            pending, now_s = self._pending(views), trio.current_time()
             for each in views:
                 runs[each.address].add(each.info.get("run_id", ""))
             crashing = [at for at, ids in runs.items() if len(ids) > 1 + RESTARTS_MAX]
 
             if loading.sees_progress(seen):
-                progressed_s = now_s
+                changed_s = progressed_s = now_s
             if pending != last:
                 if not crashing or pending not in earlier:  # each crash brings the same steps back
                     progressed_s = now_s
@@ -228,9 +229,8 @@ class _Removal:
             await trio.sleep(CALM_S)  # each poll costs every node a TLS handshake
         raise Interrupted
 
-    def _pending(self, seen: Mapping[Address, NodeView | str]) -> str:
+    def _pending(self, views: Sequence[NodeView]) -> str:
         """What must still happen before the machine's members may go; '' if nothing."""
-        views = [each for each in seen.values() if isinstance(each, NodeView)]
         answered = {each.id: each for each in views}
         for each in self.found.elsewhere:
             if each.role != "router" and each.id not in answered:
@@ -241,7 +241,7 @@ class _Removal:
             return "another client has changed the wanted shape"
         if shape.to_do and not (shape.to_do.endswith(MORE) and self._nodes_left < self.after.nodes):
             return shape.to_do
-        if loading := [address for address, view in seen.items() if is_loading(view)]:
+        if loading := [each.address for each in views if each.loading and each.id not in leaving]:
             return f"waits for {loading[0]} to load its data"
         unsaved = (each for each in views if each.owned and each.number("grapevine_rdb_save_due"))
         return next((f"waits for {each.address} to save the slots that have arrived" for each in unsaved), "")

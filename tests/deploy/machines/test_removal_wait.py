@@ -36,8 +36,9 @@ SAVING = (replace(PRIMARY, info={"grapevine_rdb_save_due": "1", "rdb_bgsave_in_p
 CRASHES = [DOWN, UNLINKED, SYNCING] * 10
 
 
-def a_removal():
-    return removal._Removal("old", Survey([], VIEWS, {}, {}, []), ASKED, SHAPE, SHAPE, Mock(), trio.Event())
+def a_removal(leaving=(), asked=ASKED):
+    found = Survey(list(leaving), [each for each in VIEWS if each not in leaving], {}, {}, [])
+    return removal._Removal("old", found, asked, SHAPE, SHAPE, Mock(), trio.Event())
 
 
 @pytest.fixture
@@ -50,7 +51,7 @@ def wait_through(monkeypatch):
     async def nothing(_address):
         return ""
 
-    async def wait(states, node=REPLICA):
+    async def wait(states, node=REPLICA, leaving=()):
         states, starts = iter(states), 0
 
         async def observe_all(_addresses):
@@ -59,13 +60,16 @@ def wait_through(monkeypatch):
             starts += answer is REFUSED
             if not isinstance(answer, str):
                 answer = replace(answer, info={**answer.info, "run_id": str(starts)})
-            asked = replace(ASKED, shape=ShapeView(SHAPE.shards, SHAPE.replicas, to_do))
+            shape = ShapeView(SHAPE.shards, SHAPE.replicas, to_do)
+            asked = replace(
+                ASKED, shape=shape, info={"grapevine_leaving": ",".join(each.id for each in leaving)}
+            )
             return {each.address: each for each in VIEWS} | {ASKED.address: asked, node.address: answer}
 
         monkeypatch.setattr(removal, "observe_all", observe_all)
         monkeypatch.setattr(removal, "repeated_failure", nothing)
         monkeypatch.setattr(removal, "is_moving", nothing)
-        await a_removal()._wait_for_shape()
+        await a_removal(leaving)._wait_for_shape()
         return list(states)
 
     return wait
@@ -99,6 +103,12 @@ async def test_the_wait_lasts_until_the_end_of_what_makes_progress(wait_through,
     assert await wait_through([*states, DONE, DONE]) == []
 
 
+@pytest.mark.parametrize("answer", [STARTING[0], SYNCING[0]], ids=["own files", "full sync"])
+async def test_a_leaving_node_delays_the_end_only_until_its_load_fails(wait_through, autojump_clock, answer):
+    crash = [*[(answer, "")] * 15, (REFUSED, "")]
+    assert await wait_through(crash * 2, leaving=[REPLICA]) == crash
+
+
 @pytest.mark.parametrize("share_of_timeouts", [0, 0.02, 0.1, 0.5])
 async def test_a_long_snapshot_explains_the_wait(wait_through, autojump_clock, share_of_timeouts):
     rng, saved = Random(1), (PRIMARY, "")
@@ -106,7 +116,8 @@ async def test_a_long_snapshot_explains_the_wait(wait_through, autojump_clock, s
     assert await wait_through([*states, saved, saved], PRIMARY) == []
 
 
-async def test_another_node_restores_the_shape_if_the_asked_one_is_down(monkeypatch):
+@pytest.mark.parametrize(("wanted", "words"), [(None, ["NONE"]), (ShapeView(2, 1, ""), [2, 1, "WITHOUT"])])
+async def test_another_node_restores_the_shape_if_the_asked_one_is_down(monkeypatch, wanted, words):
     received = []
 
     async def call(address, *words, timeout_ms):
@@ -115,5 +126,18 @@ async def test_another_node_restores_the_shape_if_the_asked_one_is_down(monkeypa
         received.append((address, *words))
 
     monkeypatch.setattr("client.call.call", call)
-    await a_removal()._end_with(SHAPE)
-    assert received == [(PRIMARY.address, "CLUSTER", "SHAPE", "NONE")]
+    await a_removal(asked=replace(ASKED, shape=wanted))._end_with(SHAPE)
+    assert received == [(PRIMARY.address, "CLUSTER", "SHAPE", *words)]
+
+
+async def test_the_last_command_gives_up_soon_if_no_node_answers(monkeypatch):
+    asked = []
+
+    async def call(address, *_words, timeout_ms):
+        asked.append(address)
+        raise NotConnected(TIMEOUT)
+
+    monkeypatch.setattr("client.call.call", call)
+    with pytest.raises(Failed, match="no reply"):
+        await a_removal()._end_with(SHAPE)
+    assert len(asked) == 3
