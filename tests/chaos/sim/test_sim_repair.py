@@ -54,12 +54,16 @@ def fifteen_seconds_later(seed: str) -> str:
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.long
 def test_a_change_that_nobody_heard_of_is_found(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Reading alone mends it. What would mend it too does not happen here: a primary that is not heard gives
-    way, and who is refused for a change that it did not know of makes it known."""
+    """A repair read alone mends it, so the test turns off the other remedies.
+
+    These are: a primary that is not heard gives way, and a proposer rewrites the value if its change is
+    refused for a newer one, or is refused twice.
+    """
     for blind in (True, False):
         monkeypatch.undo()
         monkeypatch.setattr("node.cluster.serving.Serving.mind_lease", lambda *_: None)
         monkeypatch.setattr(Registers, "_is_news", lambda *_: False)
+        monkeypatch.setattr(Registers, "_repeats_read", lambda *_: False)
         if blind:
             monkeypatch.setattr(Registers, "read", lambda *_: [])
         trouble = fifteen_seconds_later(str(seed))
