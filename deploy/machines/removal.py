@@ -8,7 +8,6 @@ Each step starts from what the cluster reports, so the same command resumes afte
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -46,7 +45,6 @@ if TYPE_CHECKING:
 MACHINES_MIN: Final = 3  # with fewer, one machine holds a majority of the voters
 CALM_S: Final = 1.0  # for the members' reports to show a new shape
 ASKED_MAX: Final = 3  # nodes for the last command; each can cost a timeout
-RESTARTS_MAX: Final = 3  # of one node in one wait; with more, it keeps crashing
 
 
 async def remove(
@@ -200,23 +198,25 @@ class _Removal:
     async def _wait_for_shape(self) -> list[NodeView]:
         """Returns the views of the nodes, once they have nothing left to do."""
         addresses = [each.address for each in self.found.views if each.role != "router"]
-        last, earlier = "", set[str]()
+        loading = LoadingWatch()
+        last = ""
+        earlier = set[str]()
         changed_s = progressed_s = trio.current_time()
-        loading, runs = LoadingWatch(), defaultdict[Address, set[str]](set)
+
         while not self.stop.is_set():
             seen = await observe_all(addresses)
             views = [each for each in seen.values() if isinstance(each, NodeView)]
-            pending, now_s = self._pending(views), trio.current_time()
-            for each in views:
-                runs[each.address].add(each.info.get("run_id", ""))
-            crashing = [at for at, ids in runs.items() if len(ids) > 1 + RESTARTS_MAX]
+            pending = self._pending(views)
+            now_s = trio.current_time()
 
             if loading.sees_progress(seen):
                 changed_s = progressed_s = now_s
+            crashing = loading.crashing()
             if pending != last:
                 if not crashing or pending not in earlier:  # each crash brings the same steps back
                     progressed_s = now_s
-                last, changed_s = pending, now_s
+                last = pending
+                changed_s = now_s
                 earlier.add(pending)
 
             if not pending and now_s - changed_s >= CALM_S:

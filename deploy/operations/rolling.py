@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 import trio
@@ -27,6 +27,7 @@ HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data 
 DISK_S: Final = 10.0  # for a node to try its disk again; after that only an operator can help
 END_S: Final = 600.0  # for a process to save its data and end
 LOADS_MAX: Final = 6  # by one member in one wait; a start can take two: its files, then a full sync
+RESTARTS_MAX: Final = 3  # of one member in one wait; with more, it keeps crashing
 ORDER: Final = ("replica", "primary", "router")
 
 
@@ -45,19 +46,21 @@ class _Loads:
     count: int = 0
     began_s: float | None = None
     longest_s: float = 0.0
-    run_id: str = ""
+    run_ids: set[str] = field(default_factory=set)
 
     def is_progress(self, view: NodeView | str, now_s: float) -> bool:
         """Notes one poll. Returns whether it shows one of the first loads, or the longest so far."""
-        if isinstance(view, NodeView) and (run_id := view.info.get("run_id", "")) != self.run_id:
-            self.began_s, self.run_id = None, run_id
+        if isinstance(view, NodeView) and (run_id := view.info.get("run_id", "")) not in self.run_ids:
+            self.run_ids.add(run_id)
+            self.began_s = None
         if not is_loading(view):
             if obstacle_of(view) is not Obstacle.TIMEOUT:  # a slow member may still be loading
                 self.began_s = None
             return False
 
         if self.began_s is None:
-            self.count, self.began_s = self.count + 1, now_s
+            self.count += 1
+            self.began_s = now_s
         is_longest = now_s - self.began_s > self.longest_s
         self.longest_s = max(self.longest_s, now_s - self.began_s)
         return self.count <= LOADS_MAX or is_longest
@@ -78,6 +81,10 @@ class LoadingWatch:
         now_s = trio.current_time()
         verdicts = [self._loads[address].is_progress(view, now_s) for address, view in seen.items()]
         return any(verdicts)
+
+    def crashing(self) -> list[Address]:
+        """The members that have restarted more than RESTARTS_MAX times in the polls so far."""
+        return [at for at, loads in self._loads.items() if len(loads.run_ids) > 1 + RESTARTS_MAX]
 
 
 async def wait_healthy(
