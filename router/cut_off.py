@@ -47,7 +47,7 @@ class CutOff:
         if is_cut_off:
             log.warning("closing the clients and turning new ones away: %s", REASON)
             if KEPT.held():
-                self._endpoints.carrier.cut(lambda _: True)
+                self._endpoints.close_relayed()
             else:
                 self._pump.suspend_listeners(spared=self._ports.protocol)
                 self._endpoints.suspend()

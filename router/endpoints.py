@@ -360,7 +360,12 @@ class Endpoints:
         self._accepting.cancel()
         for listener in self._listeners:
             listener.shutdown(socket.SHUT_RDWR)
+        self.close_relayed()
+
+    def close_relayed(self) -> None:
+        """Closes the relayed clients. Those of their requests that have not reached a node never will."""
         self.carrier.cut(lambda _: True)
+        self._tunnels.close_unless(lambda _: False)
 
     def resume(self, backlog: int) -> None:
         """Ends `suspend`. Raises OSError if another process has taken a port meanwhile."""

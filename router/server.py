@@ -395,6 +395,7 @@ class Router:
 
                 self.ports.close()
                 memcached.close()
+                self.endpoints.close_relayed()
                 self.pump.close_all()
                 nursery.cancel_scope.cancel("stopped")
 

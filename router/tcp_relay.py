@@ -13,7 +13,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from client.topology import Address
+from node.engine.proxy.pump import undelivered_bytes
 from node.engine.proxy.tcp_relay import Carried, CarriedNode
+from node.network.tcp_health import reset_at_close
 from node.recorders.closed_clients import RELAY_PORT_NOTE
 
 if TYPE_CHECKING:
@@ -92,8 +94,14 @@ class TcpRelay(Generic[Label]):
         return [each for each, (its, node) in self._pairs.items() if its == label and not node.input_ended]
 
     def cut(self, chosen: Callable[[Label], bool]) -> None:
-        """Closes the pairs whose label is `chosen`. Clients still get the replies received so far."""
+        """Closes the pairs whose label is `chosen`. Clients still get the replies received so far.
+
+        They repeat their other requests, so a connection of their own discards those that it still holds.
+        A channel cannot, unless its tunnel is closed too.
+        """
         for node in [node for label, node in self._pairs.values() if chosen(label)]:
+            if undelivered_bytes(node.fd):  # otherwise close it plainly, because TCP repeats no reset
+                reset_at_close(node.fd)
             self._pump.close(node, "its clients are led elsewhere")
 
     def cut_half_closed(self) -> None:

@@ -25,7 +25,7 @@ from node.network.boundary import boundary
 from node.network.client_ports import TUNNEL_VERSION
 from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
-from node.network.tcp_health import socket_retransmissions
+from node.network.tcp_health import reset_at_close, socket_retransmissions
 from router.relay_sockets import dial
 from router.time_limits import TUNNEL_S
 
@@ -193,6 +193,7 @@ class NodeTunnels:
                 if refusal := await self._ask_for_tunnel(node, MemberConnection(sock, tls)):
                     return refusal
                 fd = sock.fileno()
+                reset_at_close(fd)  # its end closes all its clients, which then repeat their requests
                 family = sock.family
                 host = sock.getsockname()[0]
                 tunnel = self._pump.tunnels.adopt(self._pump, sock.detach(), tls)

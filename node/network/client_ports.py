@@ -17,7 +17,7 @@ from node.engine.sockets.channels import is_channel_fd
 from node.engine.sockets.tls import TlsContext, TlsStream
 from node.network.listeners import listening
 from node.network.member_tls import member_contexts
-from node.network.tcp_health import retransmit_every_second
+from node.network.tcp_health import probe_every_second, retransmit_every_second
 from node.network.unix_socket import listening_at_path
 
 if TYPE_CHECKING:
@@ -133,6 +133,7 @@ class ClientPorts:
         if self._pump.tunnels.count >= TUNNELS_MAX:
             raise ValueError(f"this node has {TUNNELS_MAX} tunnels already")
         retransmit_every_second(session.fd)
+        probe_every_second(session.fd)  # the blocked pops of a tunnel that has ended would swallow jobs
         session.on_drained = self._take_over
 
     def _take_over(self, session: Session) -> None:

@@ -22,6 +22,13 @@ LOST_RETRANSMISSIONS: Final = 2  # in a row: the peer is out of reach. One is an
 USUAL_DEADLINE_MS: Final = 900_000
 TCP_RTO_MAX_MS: Final = 44
 _RETRANSMISSION_PAUSE_MS: Final = 1_000  # the lowest limit that Linux takes
+_PROBE_OPTIONS: Final = (  # one probe a second while the connection is idle
+    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
+)
+_PROBES_MAX: Final = 127  # the most that Linux takes
+_RESET: Final = struct.pack("ii", 1, 0)  # struct linger: on, for no time
 _TCP_INFO_HEAD_BYTES: Final = 4  # of struct tcp_info: state, congestion state, retransmissions, probes
 _LAST_DATA_SENT: Final = struct.Struct("44xI")  # likewise
 
@@ -31,12 +38,8 @@ def link_timeout_options(timeout_ms: int) -> list[tuple[int, int, int]]:
 
     Use them only at the replica's end. At the primary's end they would also drop a replica that reads slowly.
     """
-    return [
-        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms),
-        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),  # during a full sync a replica sends nothing
-        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
-    ]
+    # It needs the probes because a replica sends nothing during a full sync.
+    return [(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms), *_PROBE_OPTIONS]
 
 
 def retransmit_every_second(fd: int) -> None:
@@ -50,6 +53,27 @@ def retransmit_every_second(fd: int) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, _RETRANSMISSION_PAUSE_MS)
         if not sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USUAL_DEADLINE_MS)
+
+
+def probe_every_second(fd: int) -> None:
+    """Lets an idle connection notice soon after a cut that its peer has reset it meanwhile.
+
+    The connection still outlasts a cut of two minutes. Does nothing if this is no TCP socket.
+    """
+    with _borrowed(fd) as sock:
+        if sock.family != socket.AF_UNIX:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _PROBES_MAX)
+            for option in _PROBE_OPTIONS:
+                sock.setsockopt(*option)
+
+
+def reset_at_close(fd: int) -> None:
+    """Makes this socket discard what it has not delivered when it closes, or when its process dies.
+
+    The kernel would otherwise deliver that after a cut, when a client has long since written again.
+    """
+    with _borrowed(fd) as sock:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
 
 
 @contextmanager

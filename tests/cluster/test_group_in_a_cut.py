@@ -3,6 +3,7 @@
 import socket
 import time
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -17,40 +18,67 @@ pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.alone, pytest.mark
 
 NODES, ROUTER = 1, 2
 ENDPOINT = 7100
+WAYS = {
+    "tunnel": (ENDPOINT, "router-tunnels=yes"),
+    "connection": (ENDPOINT, "router-tunnels=no"),
+    "proxy": (PORT, "router-mode=proxy"),
+}
 HALF_CUT_S = 3.6  # with doubling pauses, TCP would go on 6 s after such a cut
 
 
-def start_group(stack, directory):
+def start_group(stack, directory, *router_options):
+    """Returns the router's process."""
     members = [(NODES, PORT + at, ["node", "--cluster"]) for at in range(2)]
-    members.append((ROUTER, PORT, ["router", "--set", f"router-primary-port={ENDPOINT}"]))
+    members.append((ROUTER, PORT, ["router", "--set", f"router-primary-port={ENDPOINT}", *router_options]))
     for number, port, words in members:
         home = directory / f"{number}-{port}"
         home.mkdir()
         words += ["--bind", host(number), "--port", str(port), "--dir", str(home)]
         words += ["--join", f"{host(NODES)}:{PORT}", "--set", "protected-mode=no"]
         with inside(number):
-            stack.enter_context(process(*words, log=home / "log"))
+            started = stack.enter_context(process(*words, log=home / "log"))
 
     stack.enter_context(inside(HUB))
     first = connect(stack, host(NODES))
     wait_until(lambda: holds(first, "CLUSTER", "INFO", wanted="cluster_voters:3"), "three voters")
     done = grapevine("scale", "--shards", "1", "--replicas", "1", "-u", f"redis://{host(NODES)}:{PORT}")
     assert done.returncode == 0, done.stderr
+    return started
+
+
+def client_of(stack, number, port, *lines):
+    made = Connection(stack.enter_context(socket.create_connection((host(number), port), 30)))
+    made.send(*lines)
+    return made
+
+
+def cut():
+    for here, there in ((NODES, ROUTER), (ROUTER, NODES)):
+        set_firewall(here, [f"INPUT -s {host(there)} -j DROP"])
+
+
+def heal():
+    for here in (NODES, ROUTER):
+        set_firewall(here, [])
+
+
+def undelivered_bytes(port):
+    """What the router's kernel still has for this port, on open and closed sockets."""
+    with inside(ROUTER):
+        rows = [line.split() for line in Path("/proc/thread-self/net/tcp").read_text().splitlines()[1:]]
+    return sum(int(row[4].partition(":")[0], 16) for row in rows if row[2].endswith(f":{port:04X}"))
 
 
 def test_the_tunnel_goes_on_after_the_cut_and_a_retry_runs_alone(tmp_path):
     def client(*lines):
-        made = Connection(stack.enter_context(socket.create_connection((host(ROUTER), ENDPOINT), 30)))
-        made.send(*lines)
-        return made
+        return client_of(stack, ROUTER, ENDPOINT, *lines)
 
     with machines(2), ExitStack() as stack:
         start_group(stack, tmp_path)
         relayed = client("INCR relayed")
         assert relayed.read() == 1
 
-        for here, there in ((NODES, ROUTER), (ROUTER, NODES)):
-            set_firewall(here, [f"INPUT -s {host(there)} -j DROP"])
+        cut()
         relayed.send("INCR relayed")
         impatient = client("INCR repeated")
         client("CLIENT REPLY OFF", "INCR quiet").socket.close()
@@ -58,8 +86,7 @@ def test_the_tunnel_goes_on_after_the_cut_and_a_retry_runs_alone(tmp_path):
         impatient.socket.close()
         retry = client("INCR repeated")
         time.sleep(HALF_CUT_S)
-        for here in (NODES, ROUTER):
-            set_firewall(here, [])
+        heal()
         healed_s = time.monotonic()
 
         assert retry.read() == 1
@@ -67,3 +94,47 @@ def test_the_tunnel_goes_on_after_the_cut_and_a_retry_runs_alone(tmp_path):
         assert relayed.read() == 2
         assert time.monotonic() - healed_s < 1.5 or not limits_retransmission_pauses()
         assert [retry("GET repeated"), retry("GET quiet")] == [b"1", b"1"]
+
+
+@pytest.mark.known_failure(
+    "the kernel delivers the write of a killed router",
+    match="^it went back",
+    way=["connection", "proxy"],
+    ending=["kill"],
+)
+@pytest.mark.parametrize("ending", ["cut-off", "stop", "kill"])
+@pytest.mark.parametrize("way", WAYS)
+def test_a_write_does_not_arrive_after_the_router_has_closed_its_client(tmp_path, way, ending):
+    """This client has no timeout, so with Redis it would never send its write twice."""
+    router_port, setting = WAYS[way]
+    settings = [setting, "shutdown-timeout=1"]
+    if ending == "cut-off":
+        settings.append("cluster-node-timeout=3000")
+
+    with machines(2), ExitStack() as stack:
+        router = start_group(stack, tmp_path, *(f"--set={each}" for each in settings))
+        nodes = {port: client_of(stack, NODES, port) for port in (PORT, PORT + 1)}
+        ((port, primary),) = [(port, node) for port, node in nodes.items() if node("ROLE")[0] == b"master"]
+        writer = client_of(stack, ROUTER, router_port)
+        assert writer("SET record first") == b"OK"
+        client_of(stack, ROUTER, router_port, "BLPOP jobs 0")
+        wait_until(lambda: b"blocked_clients:1" in primary("INFO clients"), "the worker to wait")
+
+        cut()
+        writer.send("SET record old")
+        wait_until(lambda: undelivered_bytes(port) >= len("SET record old"), "the write to leave")
+        if ending == "stop":
+            router.terminate()
+        elif ending == "kill":
+            router.kill()
+        assert b"+OK" not in writer.socket.makefile("rb").read()
+        if ending != "cut-off":
+            router.wait(30)
+        assert primary("SET record new") == b"OK"
+
+        heal()
+        wait_until(lambda: not undelivered_bytes(port), "the router's kernel to have sent everything")
+        assert primary("GET record") == b"new", "it went back to the old value"
+
+        # A pop that stays behind would swallow the next job.
+        wait_until(lambda: b"blocked_clients:0" in primary("INFO clients"), "the pop to end", within_s=10)
