@@ -97,10 +97,7 @@ def test_the_tunnel_goes_on_after_the_cut_and_a_retry_runs_alone(tmp_path):
 
 
 @pytest.mark.known_failure(
-    "the kernel delivers the write of a killed router",
-    match="^it went back",
-    way=["connection", "proxy"],
-    ending=["kill"],
+    "the kernel delivers a killed router's write", match="^it went back", way=["connection"], ending=["kill"]
 )
 @pytest.mark.parametrize("ending", ["cut-off", "stop", "kill"])
 @pytest.mark.parametrize("way", WAYS)

@@ -110,6 +110,8 @@ cdef class ProxyPump(Pump):
     def adopt(self, int fd, Session session not None, bytes received=b"", tls=None):
         Pump.adopt(self, fd, session, received, tls)
         self._node_count += _leads_to_node(session)
+        if isinstance(session, Backend):
+            reset_at_close(fd, True)  # after a close or a crash its requests are resent or given up, so they must not arrive later
         if isinstance(session, Client):
             (<Client> session).departures = self.departures
             self.forwarded_count += 1
@@ -296,8 +298,8 @@ cdef class ProxyPump(Pump):
         """Like Pump.close, but while the router drains, `on_hang_up` takes over the socket."""
         if reason == RESET_BY_PEER and self._outlives(session):
             return
-        if isinstance(session, Backend) and (<Backend> session).first != (<Backend> session).next:
-            reset_at_close(session.fd)  # its requests are resent or given up, so they must not arrive later
+        if isinstance(session, Backend) and (<Backend> session).first == (<Backend> session).next:
+            reset_at_close(session.fd, False)  # it has no requests, and TCP repeats only a plain close
         if last_output is None and self.on_hang_up is None and _has_got_all(session):
             last_output = b""  # its unread input would cause a reset, which discards the replies on their way
         if self.on_hang_up is None or last_output is not None or _leads_to_node(session) or session in self._newcomers:

@@ -47,7 +47,7 @@ cdef inline int queued_bytes(int fd, unsigned long queue) noexcept:
     return count if ioctl(fd, queue, &count) == 0 else 0
 
 
-# Makes `close` discard the undelivered output. Otherwise the kernel would keep offering it for minutes.
-cdef inline void reset_at_close(int fd) noexcept:
-    cdef linger at_once = linger(1, 0)
+# Whether `close`, or the death of the process, discards the undelivered output. Otherwise the kernel keeps offering it for minutes.
+cdef inline void reset_at_close(int fd, bint resets) noexcept:
+    cdef linger at_once = linger(resets, 0)
     setsockopt(fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof(at_once))
