@@ -240,6 +240,14 @@ async def test_a_failover_closes_the_tunnel_to_a_node_that_nobody_needs(group):
     assert await Client(await group.stream())(b"WHO") == b"b"
 
 
+async def test_closing_all_relayed_clients_ends_their_tunnel_and_the_next_client_opens_one(group):
+    client = await group.client()
+    group.endpoints.close_relayed()
+    assert await rest_of(client.stream) == b""
+    await until(lambda: group.pump.tunnels.count == group.node.pump.tunnels.count == 0)
+    assert await (await group.client())(b"PING") == b"PONG"
+
+
 @pytest.mark.parametrize("obstacle", ["parameter", "version", "limit", "permission"])
 async def test_without_a_tunnel_each_client_has_a_connection(group, monkeypatch, obstacle):
     if obstacle == "parameter":
