@@ -209,7 +209,7 @@ class _Removal:
             pending = self._pending(views)
             now_s = trio.current_time()
 
-            if loading.sees_progress(seen):
+            if is_loading := loading.sees_progress(seen):
                 changed_s = progressed_s = now_s
             crashing = loading.crashing()
             if pending != last:
@@ -225,7 +225,8 @@ class _Removal:
                 hints = (f"{at} keeps restarting: see its log" for at in crashing)
                 await self._check_progress(views, "; ".join([pending, *hints]))
                 progressed_s = trio.current_time()
-            self.reporter.progress(f"removing {self.machine}: {pending or 'final check'}")
+            last_step = "waits for a leaving node to load its data" if is_loading else "final check"
+            self.reporter.progress(f"removing {self.machine}: {pending or last_step}")
             await trio.sleep(CALM_S)  # each poll costs every node a TLS handshake
         raise Interrupted
 

@@ -36,9 +36,9 @@ SAVING = (replace(PRIMARY, info={"grapevine_rdb_save_due": "1", "rdb_bgsave_in_p
 CRASHES = [DOWN, UNLINKED, SYNCING] * 10
 
 
-def a_removal(leaving=(), asked=ASKED):
+def a_removal(leaving=(), asked=ASKED, reporter=None):
     found = Survey(list(leaving), [each for each in VIEWS if each not in leaving], {}, {}, [])
-    return removal._Removal("old", found, asked, SHAPE, SHAPE, Mock(), trio.Event())
+    return removal._Removal("old", found, asked, SHAPE, SHAPE, reporter or Mock(), trio.Event())
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def wait_through(monkeypatch):
     async def nothing(_address):
         return ""
 
-    async def wait(states, node=REPLICA, leaving=()):
+    async def wait(states, node=REPLICA, leaving=(), reporter=None):
         states, starts = iter(states), 0
 
         async def observe_all(_addresses):
@@ -69,7 +69,7 @@ def wait_through(monkeypatch):
         monkeypatch.setattr(removal, "observe_all", observe_all)
         monkeypatch.setattr(removal, "repeated_failure", nothing)
         monkeypatch.setattr(removal, "is_moving", nothing)
-        await a_removal(leaving)._wait_for_shape()
+        await a_removal(leaving, reporter=reporter)._wait_for_shape()
         return list(states)
 
     return wait
@@ -106,7 +106,9 @@ async def test_the_wait_lasts_until_the_end_of_what_makes_progress(wait_through,
 @pytest.mark.parametrize("answer", [STARTING[0], SYNCING[0]], ids=["own files", "full sync"])
 async def test_a_leaving_node_delays_the_end_only_until_its_load_fails(wait_through, autojump_clock, answer):
     crash = [*[(answer, "")] * 15, (REFUSED, "")]
-    assert await wait_through(crash * 2, leaving=[REPLICA]) == crash
+    reporter = Mock()
+    assert await wait_through(crash * 2, leaving=[REPLICA], reporter=reporter) == crash
+    reporter.progress.assert_called_with("removing old: waits for a leaving node to load its data")
 
 
 @pytest.mark.parametrize("share_of_timeouts", [0, 0.02, 0.1, 0.5])
