@@ -96,7 +96,7 @@ class TcpRelay(Generic[Label]):
     def cut(self, chosen: Callable[[Label], bool]) -> None:
         """Closes the pairs whose label is `chosen`. Clients still get the replies received so far.
 
-        They repeat their other requests, so a connection of their own discards those that it still holds.
+        They may repeat their other requests, so a connection of their own discards those that it still holds.
         A channel cannot, unless its tunnel is closed too.
         """
         for node in [node for label, node in self._pairs.values() if chosen(label)]:

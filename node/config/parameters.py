@@ -167,7 +167,7 @@ CLIENT_PARAMETERS = (
     ),
     Parameter(
         "tcp-keepalive", Integer(0), 300, unit="s",
-        doc="Idle time before the kernel sends keepalive probes. Applies to new connections. 0: off.",
+        doc="Idle time before the kernel sends keepalive probes. Applies to new client connections. 0: off.",
     ),
     Parameter(
         "tcp-backlog", Integer(0), 511, unit="connections", runtime=False,

@@ -1,5 +1,6 @@
 """A group's router is cut off from its nodes, while its clients still reach it."""
 
+import re
 import socket
 import time
 from contextlib import ExitStack
@@ -23,6 +24,7 @@ WAYS = {
     "connection": (ENDPOINT, "router-tunnels=no"),
     "proxy": (PORT, "router-mode=proxy"),
 }
+OLD_VALUE = "old" * 400  # longer than anything that the router sends by itself
 HALF_CUT_S = 3.6  # with doubling pauses, TCP would go on 6 s after such a cut
 
 
@@ -62,6 +64,10 @@ def heal():
         set_firewall(here, [])
 
 
+def blocked_count(node):
+    return int(re.search(rb"\nblocked_clients:(\d+)", node("INFO clients"))[1])
+
+
 def undelivered_bytes(port):
     """What the router's kernel still has for this port, on open and closed sockets."""
     with inside(ROUTER):
@@ -99,6 +105,9 @@ def test_the_tunnel_goes_on_after_the_cut_and_a_retry_runs_alone(tmp_path):
 @pytest.mark.known_failure(
     "the kernel delivers a killed router's write", match="^it went back", way=["connection"], ending=["kill"]
 )
+@pytest.mark.known_failure(
+    "a node misses a reset", match="the talker's pop", way=["connection"], ending=["cut-off", "stop"]
+)
 @pytest.mark.parametrize("ending", ["cut-off", "stop", "kill"])
 @pytest.mark.parametrize("way", WAYS)
 def test_a_write_does_not_arrive_after_the_router_has_closed_its_client(tmp_path, way, ending):
@@ -114,12 +123,13 @@ def test_a_write_does_not_arrive_after_the_router_has_closed_its_client(tmp_path
         ((port, primary),) = [(port, node) for port, node in nodes.items() if node("ROLE")[0] == b"master"]
         writer = client_of(stack, ROUTER, router_port)
         assert writer("SET record first") == b"OK"
-        client_of(stack, ROUTER, router_port, "BLPOP jobs 0")
-        wait_until(lambda: b"blocked_clients:1" in primary("INFO clients"), "the worker to wait")
+        _, talker = (client_of(stack, ROUTER, router_port, "BLPOP jobs 0") for _ in range(2))
+        wait_until(lambda: blocked_count(primary) == 2, "the workers to wait")
 
         cut()
-        writer.send("SET record old")
-        wait_until(lambda: undelivered_bytes(port) >= len("SET record old"), "the write to leave")
+        talker.send("PING")
+        writer.send(f"SET record {OLD_VALUE}")
+        wait_until(lambda: undelivered_bytes(port) >= len(OLD_VALUE), "the write to leave")
         if ending == "stop":
             router.terminate()
         elif ending == "kill":
@@ -134,4 +144,5 @@ def test_a_write_does_not_arrive_after_the_router_has_closed_its_client(tmp_path
         assert primary("GET record") == b"new", "it went back to the old value"
 
         # A pop that stays behind would swallow the next job.
-        wait_until(lambda: b"blocked_clients:0" in primary("INFO clients"), "the pop to end", within_s=10)
+        wait_until(lambda: blocked_count(primary) <= 1, "the silent worker's pop to end", within_s=10)
+        wait_until(lambda: blocked_count(primary) == 0, "the talker's pop to end", within_s=10)
