@@ -55,7 +55,7 @@ from router.single_shard import (
 )
 from router.tcp_relay import TcpRelay
 from router.time_limits import HANDSHAKE_MS, HOLD_S, PROBE_TIMEOUT_MS
-from router.tunnels import ChannelEnd, NodeTunnels
+from router.tunnels import ChannelEnd, NodeTunnels, OutOfReach
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
@@ -588,7 +588,10 @@ class Endpoints:
     async def _connect(self, node: PrimaryAddress, secure: bool) -> NodeEnd | None:
         port = node.port_for(secure=secure)
         if self._config.flag("router-tunnels"):
-            channel = await self._tunnels.channel_to(node, secure=port == node.tls_port)
+            try:
+                channel = await self._tunnels.channel_to(node, secure=port == node.tls_port)
+            except OutOfReach:
+                return None
             if channel is not None:
                 return channel
         return await dial(node.host, port, DIAL_S)

@@ -13,9 +13,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from client.topology import Address
-from node.engine.proxy.pump import undelivered_bytes
+from node.engine.proxy.pump import discard_at_close, undelivered_bytes
 from node.engine.proxy.tcp_relay import Carried, CarriedNode
-from node.network.tcp_health import reset_at_close
 from node.recorders.closed_clients import RELAY_PORT_NOTE
 
 if TYPE_CHECKING:
@@ -101,7 +100,7 @@ class TcpRelay(Generic[Label]):
         """
         for node in [node for label, node in self._pairs.values() if chosen(label)]:
             if undelivered_bytes(node.fd):  # otherwise close it plainly, because TCP repeats no reset
-                reset_at_close(node.fd)
+                discard_at_close(node.fd)
             self._pump.close(node, "its clients are led elsewhere")
 
     def cut_half_closed(self) -> None:

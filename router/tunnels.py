@@ -1,8 +1,10 @@
 """The router's tunnels to the nodes behind its endpoints (node/engine/sockets/tunnels.pyx).
 
-A tunnel only saves system calls. A client is relayed over a connection of its own if the node has no tunnels
-or refuses one, or if the tunnel loses its packets. A slow node is no reason: it would serve that connection
-no sooner, and would run the two ways in any order.
+A tunnel saves system calls, and lets the node drop a write that arrives after its client has given up.
+A client is relayed over a connection of its own if the node has no tunnels or refuses one.
+
+After a cut, a tunnel can stay silent until its next retransmission, so new clients get another one. A slow
+node is no reason for that: it would serve the other one no sooner, and would run the two ways in any order.
 """
 
 from __future__ import annotations
@@ -19,13 +21,15 @@ import trio
 from client.login import present_login
 from client.resp import ErrorReply, ProtocolError, Reply, ReplyParser, encode_command
 from node.cluster.time_limits import DIAL_S
+from node.engine.proxy.pump import discard_at_close
+from node.engine.proxy.tcp_relay import has_client_left
 from node.engine.sockets.channels import close_channel
 from node.engine.sockets.tls import TlsStream
 from node.network.boundary import boundary
-from node.network.client_ports import TUNNEL_VERSION
+from node.network.client_ports import OTHER_VERSION, TUNNEL_VERSIONS
 from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
-from node.network.tcp_health import reset_at_close, socket_retransmissions
+from node.network.tcp_health import LOST_RETRANSMISSIONS, socket_retransmissions
 from router.relay_sockets import dial
 from router.time_limits import TUNNEL_S
 
@@ -38,6 +42,15 @@ log = logging.getLogger("grapevine.router")
 
 CHECK_S: Final = 0.25  # without an answer for this long, we look for lost packets or a halt
 REFUSED_S: Final = 10.0  # the pause after a node has refused a tunnel
+TUNNELS_PER_NODE: Final = 4  # each cut can add one, which stays as long as it has clients
+
+
+class OutOfReach(Exception):
+    """The node's machine has not answered a connect."""
+
+
+class _Refused(Exception):
+    """The node can be reached, but there is no tunnel. The text is the reason."""
 
 
 class ChannelEnd:
@@ -64,6 +77,14 @@ class _Request:
     finished: trio.Event = field(default_factory=trio.Event)
 
 
+@dataclass(slots=True)
+class _Attempt:
+    """The opening of a tunnel. Clients wait for it until it is `settled`."""
+
+    settled: trio.Event = field(default_factory=trio.Event)
+    is_out_of_reach: bool = False
+
+
 class _NodeTunnel:
     """One tunnel, and the clients that wait for a channel in it."""
 
@@ -76,6 +97,12 @@ class _NodeTunnel:
         self._last: _Request | None = None  # the newest, which the next one must not overtake
         self._silent_at_bytes = -1  # what had arrived when a request last went unanswered
         tunnel.on_answer = self._answer
+        tunnel.has_left = has_client_left
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether a request went unanswered, and the node has sent nothing since."""
+        return self._silent_at_bytes == self.tunnel.received_bytes
 
     def _answer(self, fd: int, accepted: bool) -> None:
         self._requests[fd].accepted = accepted
@@ -95,9 +122,8 @@ class _NodeTunnel:
             return None
 
     async def open(self, secure: bool) -> ChannelEnd | None:
-        """Waits for the node's answer, as a connect would. After a wait without one, it returns None at once
-        until the node sends something again."""
-        if self._silent_at_bytes == self.tunnel.received_bytes or (fd := self._ask(secure)) is None:
+        """Waits for the node's answer, as a connect would. None if it refuses, or the packets are lost."""
+        if (fd := self._ask(secure)) is None:
             return None
         request = self._requests[fd] = _Request()
         previous = self._last
@@ -129,101 +155,147 @@ class _NodeTunnel:
 
 
 class NodeTunnels:
-    """One tunnel to each node that clients need, opened for the first of them. Start `run` first."""
+    """The tunnels to each node that clients need, opened for the first of them. Start `run` first."""
 
     _nursery: trio.Nursery
 
     def __init__(self, pump: Pump) -> None:
         self._pump = pump
-        self._open: dict[PrimaryAddress, _NodeTunnel] = {}
-        self._attempts: dict[PrimaryAddress, trio.Event] = {}  # set when it ends; a refusal stays a while
+        self._open: dict[_NodeTunnel, PrimaryAddress] = {}  # the oldest first
+        self._attempts: dict[PrimaryAddress, _Attempt] = {}  # a refused one stays a while
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """The parent of the tasks that open tunnels. Runs until cancelled."""
+        """The parent of the tasks that open and watch tunnels. Runs until cancelled."""
         async with trio.open_nursery() as self._nursery:
             task_status.started()
             await trio.sleep_forever()
 
     @property
     def channel_count(self) -> int:
-        return sum(each.tunnel.channel_count for each in self._open.values())
+        return sum(each.tunnel.channel_count for each in self._open)
 
     async def channel_to(self, node: PrimaryAddress, *, secure: bool) -> ChannelEnd | None:
-        """Returns a channel to the node's TLS port (`secure`) or plain port, or None within TUNNEL_S."""
+        """Returns a channel to the node's TLS port (`secure`) or plain port, or None within TUNNEL_S.
+
+        Raises:
+            OutOfReach: a connection of the client's own would fail too.
+        """
         with trio.move_on_after(TUNNEL_S):
-            if node not in self._open:
-                if node not in self._attempts:
-                    self._attempts[node] = trio.Event()
-                    self._nursery.start_soon(self._attempt, node)
-                if not self._attempts[node].is_set():
-                    await self._attempts[node].wait()
-            if node in self._open:
-                return await self._open[node].open(secure)
+            while chosen := self._first_choice(node) or await self._another_to(node):
+                channel = await chosen.open(secure)
+                if channel is not None or not chosen.is_silent:
+                    return channel
         return None
 
     def close_unless(self, needed: Callable[[PrimaryAddress], bool]) -> None:
         """Closes the tunnels to the other nodes, with their channels. No client waits for one of them."""
         for node, attempt in self._attempts.items():
             if not needed(node):
-                attempt.set()
-        for node in [node for node in self._open if not needed(node)]:
-            self._open[node].tunnel.close("no client needs this node")
+                attempt.settled.set()
+        for each in [each for each, node in self._open.items() if not needed(node)]:
+            each.tunnel.close("no client needs this node")
+
+    def _first_choice(self, node: PrimaryAddress) -> _NodeTunnel | None:
+        return next((each for each, its in self._open.items() if its == node and not each.is_silent), None)
+
+    async def _another_to(self, node: PrimaryAddress) -> _NodeTunnel | None:
+        if list(self._open.values()).count(node) >= TUNNELS_PER_NODE:
+            return None
+        if node not in self._attempts:
+            self._attempts[node] = _Attempt()
+            self._nursery.start_soon(self._attempt, node)
+
+        attempt = self._attempts[node]
+        if not attempt.settled.is_set():
+            await attempt.settled.wait()
+        chosen = self._first_choice(node)
+        if chosen is None and attempt.is_out_of_reach:
+            raise OutOfReach
+        return chosen
 
     async def _attempt(self, node: PrimaryAddress) -> None:
+        attempt = self._attempts[node]
         try:
             refusal = "an internal error"
             with boundary("the opening of a tunnel"):
-                refusal = await self._connect(node)
-            self._attempts[node].set()
+                try:
+                    await self._connect(node, attempt)
+                    refusal = ""
+                except (_Refused, OSError, ProtocolError, trio.TooSlowError) as error:
+                    refusal = str(error) or "it does not answer"
+            attempt.settled.set()
             if refusal:
                 log.info("no tunnel to %s:%d, so each client connects: %s", node.host, node.port, refusal)
                 await trio.sleep(REFUSED_S)
         finally:
             del self._attempts[node]
 
-    async def _connect(self, node: PrimaryAddress) -> str:
-        """Opens a tunnel if the node can be reached. Returns the reason if it can, but there is no tunnel."""
+    async def _connect(self, node: PrimaryAddress, attempt: _Attempt) -> None:
+        """Opens a tunnel if the node can be reached.
+
+        Raises:
+            _Refused, OSError, ProtocolError, trio.TooSlowError: it can, but there is no tunnel.
+        """
         context = present_context()
+        began_s = trio.current_time()
         connected = await dial(node.host, node.port_for(secure=context is not None), DIAL_S)
         if connected is None:
-            return ""
-        try:
-            with trio.socket.from_stdlib_socket(connected) as sock, trio.fail_after(TUNNEL_S):
-                tls = None if context is None else TlsStream(context, sock.fileno())
-                if refusal := await self._ask_for_tunnel(node, MemberConnection(sock, tls)):
-                    return refusal
-                fd = sock.fileno()
-                reset_at_close(fd)  # its end closes all its clients, which then repeat their requests
-                family = sock.family
-                host = sock.getsockname()[0]
-                tunnel = self._pump.tunnels.adopt(self._pump, sock.detach(), tls)
-        except (OSError, ProtocolError, trio.TooSlowError) as error:
-            return str(error) or "it does not answer"
-        self._open[node] = _NodeTunnel(tunnel, fd, family, host)
-        tunnel.on_close = partial(self._closed, node)
-        return ""
+            attempt.is_out_of_reach = trio.current_time() >= began_s + DIAL_S
+            return
 
-    def _closed(self, node: PrimaryAddress, reason: str) -> None:
+        with trio.socket.from_stdlib_socket(connected) as sock, trio.fail_after(TUNNEL_S):
+            tls = None if context is None else TlsStream(context, sock.fileno())
+            version = await _ask_for_tunnel(MemberConnection(sock, tls), attempt)
+            fd = sock.fileno()
+            discard_at_close(fd)  # its end closes all its clients, which then repeat their requests
+            family = sock.family
+            host = sock.getsockname()[0]
+            tunnel = self._pump.tunnels.adopt(self._pump, sock.detach(), version, tls)
+
+        opened = _NodeTunnel(tunnel, fd, family, host)
+        self._open[opened] = node
+        tunnel.on_close = partial(self._closed, opened)
+        self._nursery.start_soon(self._watch, opened, node)
+
+    async def _watch(self, opened: _NodeTunnel, node: PrimaryAddress) -> None:
+        """Tells a tunnel when it loses its packets, and closes it once another has taken its place."""
+        while True:
+            await trio.sleep(CHECK_S)
+            if opened not in self._open:
+                return
+            if socket_retransmissions(opened.fd) >= LOST_RETRANSMISSIONS:
+                opened.tunnel.note_cut()
+            if not opened.tunnel.channel_count and self._first_choice(node) is not opened:
+                opened.tunnel.close("new clients use another")
+
+    def _closed(self, opened: _NodeTunnel, reason: str) -> None:
+        node = self._open.pop(opened)
         log.info("the tunnel to %s:%d has ended: %s", node.host, node.port, reason)
-        self._open.pop(node).refuse_all()
+        opened.refuse_all()
 
-    async def _ask_for_tunnel(self, node: PrimaryAddress, connection: MemberConnection) -> str:
-        """Returns the node's refusal; empty if it agrees. Raises: OSError, ProtocolError."""
-        login = present_login().words()
-        greeting = [*([login] if login else []), ("PING",)]  # without a password AUTH fails, and does no harm
-        await connection.begin()
-        await connection.send(b"".join(encode_command(*words) for words in greeting))
-        await _last_reply(connection, len(greeting))
 
-        await connection.send(encode_command("GRAPEVINE", "TUNNEL", TUNNEL_VERSION))
+async def _ask_for_tunnel(connection: MemberConnection, attempt: _Attempt) -> int:
+    """Returns the version that the node has agreed to. Raises: _Refused, OSError, ProtocolError."""
+    login = present_login().words()
+    greeting = [*([login] if login else []), ("PING",)]  # without a password AUTH fails, and does no harm
+    await connection.begin()
+    await connection.send(b"".join(encode_command(*words) for words in greeting))
+    await _last_reply(connection, len(greeting))
+
+    for version in TUNNEL_VERSIONS:
+        await connection.send(encode_command("GRAPEVINE", "TUNNEL", version))
         with trio.move_on_after(CHECK_S) as wait:
             await trio.lowlevel.wait_readable(connection.plain)
         if wait.cancelled_caught:  # a long command halts the node, which still serves new connections
-            self._attempts[node].set()
+            attempt.settled.set()
+
         answer = await _last_reply(connection, 1)
-        if isinstance(answer, ErrorReply):
-            return answer.text
-        return "" if answer == b"OK" else f"it answers {answer!r}"
+        if answer == b"OK":
+            return int(version)
+        refusal = answer.text if isinstance(answer, ErrorReply) else f"it answers {answer!r}"
+        if OTHER_VERSION not in refusal:
+            break
+    raise _Refused(refusal)
 
 
 async def _last_reply(connection: MemberConnection, count: int) -> Reply:

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.node")
 
 _SECURE: Final = ("tls-port", "memcached-tls-port")
-TUNNEL_VERSION: Final = "1"  # of the frames in node/engine/sockets/channels.pyx
+TUNNEL_VERSIONS: Final = ("2", "1")  # of the frames in node/engine/sockets/channels.pyx, the newest first
+OTHER_VERSION: Final = "this node has tunnels of version"  # routers know the refusal by these words
 TUNNELS_MAX: Final = 64  # each has up to 1 MB of buffers
 
 
@@ -126,8 +127,8 @@ class ClientPorts:
         Raises:
             ValueError: the reason why this connection cannot become one.
         """
-        if version != TUNNEL_VERSION:
-            raise ValueError(f"this node has tunnels of version {TUNNEL_VERSION} only")
+        if version not in TUNNEL_VERSIONS:
+            raise ValueError(f"{OTHER_VERSION} {' and '.join(TUNNEL_VERSIONS)} only")
         if session.fd < 0 or is_channel_fd(session.fd) or session.on_drained is not None:
             raise ValueError("a tunnel needs a connection of its own, directly to the node")
         if self._pump.tunnels.count >= TUNNELS_MAX:

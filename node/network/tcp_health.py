@@ -28,7 +28,6 @@ _PROBE_OPTIONS: Final = (  # one probe a second while the connection is idle
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
 )
 _PROBES_MAX: Final = 127  # the most that Linux takes
-_RESET: Final = struct.pack("ii", 1, 0)  # struct linger: on, for no time
 _TCP_INFO_HEAD_BYTES: Final = 4  # of struct tcp_info: state, congestion state, retransmissions, probes
 _LAST_DATA_SENT: Final = struct.Struct("44xI")  # likewise
 
@@ -65,15 +64,6 @@ def probe_every_second(fd: int) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _PROBES_MAX)
             for option in _PROBE_OPTIONS:
                 sock.setsockopt(*option)
-
-
-def reset_at_close(fd: int) -> None:
-    """Makes this socket discard what it has not delivered when it closes, or when its process dies.
-
-    The kernel would otherwise deliver that after a cut, when a client has long since written again.
-    """
-    with _borrowed(fd) as sock:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
 
 
 @contextmanager

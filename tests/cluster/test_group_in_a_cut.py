@@ -146,3 +146,25 @@ def test_a_write_does_not_arrive_after_the_router_has_closed_its_client(tmp_path
         # A pop that stays behind would swallow the next job.
         wait_until(lambda: blocked_count(primary) <= 1, "the silent worker's pop to end", within_s=10)
         wait_until(lambda: blocked_count(primary) == 0, "the talker's pop to end", within_s=10)
+
+
+def test_a_write_does_not_arrive_after_its_client_has_timed_out_in_each_of_several_cuts(tmp_path):
+    """The client of the second cut has connected during the first."""
+    with machines(2), ExitStack() as stack:
+        start_group(stack, tmp_path)
+        patient, writer = (client_of(stack, ROUTER, ENDPOINT) for _ in range(2))
+        assert [patient("SET waits 0"), writer("SET record first")] == [b"OK"] * 2
+
+        for count in (1, 2):
+            cut()
+            patient.send("INCR waits")
+            writer.send("INCR runs", f"SET record {OLD_VALUE}")
+            time.sleep(HALF_CUT_S)
+            writer.socket.close()
+            writer = client_of(stack, ROUTER, ENDPOINT, "INCR runs", "SET record new")
+            time.sleep(HALF_CUT_S)
+            heal()
+
+            assert [writer.read(), writer.read()] == [count, b"OK"]
+            assert patient.read() == count
+            assert [patient("GET runs"), patient("GET record")] == [b"%d" % count, b"new"]

@@ -15,7 +15,7 @@ from node.engine.sockets.tunnels import Tunnel as TunnelEnd
 from tests.fuzz.blocks import cut
 from tests.fuzz.target import Alone, Finding, Target, must
 
-OPEN, ACCEPT, DATA, CREDIT, END, CLOSE = range(1, 7)
+OPEN, ACCEPT, DATA, CREDIT, END, CLOSE, LEFT, CLOCK, ASK, ANSWER = range(1, 11)
 HEADER = struct.Struct("<BBHI")
 WINDOW_BYTES = 256 * 1024
 TURNS_MAX = 10_000
@@ -27,6 +27,14 @@ def frame(kind: int, number: int = 0, value: int = 0, *, flag: int = 0) -> bytes
     return HEADER.pack(kind, flag, number, value)
 
 
+def _late(chance: random.Random, number: int) -> bytes:
+    """A request with an old clock, and mostly the router's answer."""
+    request = chance.choice(REQUESTS)
+    frames = [frame(CLOCK, 0, 10**9), frame(CLOCK), frame(DATA, number, len(request)), request]
+    frames += [frame(LEFT, chance.randrange(ASKED_CHANNELS + 1)) for _ in range(chance.randrange(3))]
+    return b"".join(frames) + (frame(ANSWER) if chance.random() < 0.8 else b"")
+
+
 class Tunnel(Target):
     """The first byte says who gets the frames: a node, or a router. Each channel leads to a session.
 
@@ -35,8 +43,12 @@ class Tunnel(Target):
 
     name = "tunnel"
     words = (
-        *(frame(kind, number) for kind in (OPEN, ACCEPT, END, CLOSE) for number in (0, 1, 65_535)),
-        *(frame(kind, 0, value) for kind in (DATA, CREDIT) for value in (1, 65_536, 2**32 - 1)),
+        *(frame(kind, number) for kind in (OPEN, ACCEPT, END, CLOSE, LEFT) for number in (0, 1, 65_535)),
+        *(
+            frame(kind, 0, value)
+            for kind in (DATA, CREDIT, CLOCK, ASK, ANSWER)
+            for value in (1, 65_536, 2**32 - 1)
+        ),
         *(frame(DATA, 0, len(request)) + request for request in REQUESTS),
     )
 
@@ -55,6 +67,9 @@ class Tunnel(Target):
                 opened.add(number)
                 flag = chance.random() < 0.1
                 frames.append(frame(ACCEPT, number) if router else frame(OPEN, number, 1, flag=flag))
+                continue
+            if chance.random() < 0.15:
+                frames.append(frame(ASK, 0, chance.getrandbits(32)) if router else _late(chance, number))
                 continue
             request = chance.choice(REQUESTS) * chance.choice((1, 1, 4))
             choices = frame(DATA, number, len(request)) + request, frame(CREDIT, number, 7)
@@ -83,7 +98,9 @@ class Tunnel(Target):
     def _begin(self, fd: int, *, router: bool) -> TunnelEnd:
         pump = self._pump
         if router:
-            end = pump.tunnels.adopt(pump, fd)
+            end = pump.tunnels.adopt(pump, fd, 2)
+            end.has_left = lambda session: session.id % 2 == 0
+            end.note_cut()
             for _ in range(ASKED_CHANNELS):
                 channel = end.open(1, os.open(os.devnull, os.O_RDONLY), False)
                 assert channel is not None
@@ -131,7 +148,7 @@ def _check(answers: bytearray, *, credited: bool) -> None:
     at, sent_bytes = 0, Counter[int]()
     while at + HEADER.size <= len(answers):
         kind, _, number, value = HEADER.unpack_from(answers, at)
-        must(OPEN <= kind <= CLOSE, f"a frame of kind {kind}")
+        must(OPEN <= kind <= ANSWER, f"a frame of kind {kind}")
         at += HEADER.size
         if kind == DATA:
             at += value

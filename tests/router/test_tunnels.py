@@ -6,6 +6,7 @@ import os
 import random
 import socket
 import ssl
+import struct
 from contextlib import AsyncExitStack, contextmanager, suppress
 
 import pytest
@@ -18,7 +19,7 @@ from node.engine.proxy.pump import ProxyPump
 from node.engine.sockets.channels import is_channel_fd
 from node.event_loop import drive_pump
 from node.network import client_ports
-from node.network.tcp_health import tcp_retransmissions
+from node.network.tcp_health import LOST_RETRANSMISSIONS, socket_retransmissions, tcp_retransmissions
 from router import endpoints, tunnels
 from tests.node.follow.clusters import start_ours
 from tests.node.replication.parts import Client
@@ -253,7 +254,7 @@ async def test_without_a_tunnel_each_client_has_a_connection(group, monkeypatch,
     if obstacle == "parameter":
         group.router.config.set_many([("router-tunnels", "no")])
     elif obstacle == "version":
-        monkeypatch.setattr(tunnels, "TUNNEL_VERSION", "2")
+        monkeypatch.setattr(tunnels, "TUNNEL_VERSIONS", ("3",))
     elif obstacle == "limit":
         monkeypatch.setattr(client_ports, "TUNNELS_MAX", 0)
     else:
@@ -284,20 +285,121 @@ def dropping_packets(fd):
         sock.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 0)
 
 
-async def test_a_tunnel_that_loses_its_packets_is_avoided_until_it_speaks_again(group, monkeypatch):
-    await group.client()
+@pytest.mark.parametrize("older", [tunnels, client_ports], ids=["router", "node"])
+async def test_a_member_that_knows_only_version_1_gets_a_tunnel(group, monkeypatch, older):
+    monkeypatch.setattr(older, "TUNNEL_VERSIONS", ("1",))
+    assert await (await group.client())(b"PING") == b"PONG"
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+async def test_a_tunnel_that_loses_its_packets_is_avoided_until_it_speaks_again(group, monkeypatch, has_room):
     monkeypatch.setattr(tunnels, "CHECK_S", 0.05)
-    (tunnel,) = group.endpoints._tunnels._open.values()
+    monkeypatch.setattr(tunnels, "TUNNELS_PER_NODE", 1 + has_room)
+    await client_in_tunnel(group)
+    (tunnel,) = group.endpoints._tunnels._open
     with dropping_packets(tunnel.fd):
-        await group.client(tunnelled=False)
-        await group.client(tunnelled=False)
-    await until(lambda: dict(group.endpoints.info_fields())["grapevine_tunnel_channels"] == 1)
+        others = [
+            await (client_in_tunnel(group) if has_room else group.client(tunnelled=False)) for _ in "12"
+        ]
+        assert group.pump.tunnels.count == 1 + has_room
+
+    for client in others:
+        await client.stream.aclose()
+    await until(lambda: group.endpoints._tunnels.channel_count == group.pump.tunnels.count == 1)
     await group.client()
+    assert tunnel.tunnel.channel_count == 2
+
+
+async def client_in_tunnel(group):
+    """With a short CHECK_S, a slow machine passes for a halted node while a tunnel opens."""
+    client = Client(await group.stream())
+    while not is_channel_fd(group.node.pump.sessions[await client(b"CLIENT", b"ID")].fd):
+        await client.stream.aclose()
+        client = Client(await group.stream())
+    return client
+
+
+def other_end_of(fd):
+    """The descriptor of this process that is connected to this one."""
+    with socket.socket(fileno=os.dup(fd)) as sock:
+        ends = sock.getpeername(), sock.getsockname()
+    for name in os.listdir("/proc/self/fd"):
+        with suppress(OSError):
+            if os.readlink(f"/proc/self/fd/{name}").startswith("socket:"):
+                with socket.socket(fileno=os.dup(int(name))) as sock:
+                    if (sock.getsockname(), sock.getpeername()) == ends:
+                        return int(name)
+    raise AssertionError("it has no other end")
+
+
+def writes_of(key, shape):
+    """Requests that raise the counter `key` by one."""
+    count = encode_command("INCR", key)
+    return {
+        "single": count,
+        "transaction": b"MULTI\r\n" + count + b"EXEC\r\n",
+        "large": encode_command("EVAL", "redis.call('INCR', KEYS[1])", 1, key, bytes(300_000)),
+    }[shape]
+
+
+async def leave(client, *, resets):
+    stream = getattr(client.stream, "transport_stream", client.stream)
+    if resets:
+        stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    await stream.aclose()
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.extended) for n in range(2, 6))])
+async def test_after_a_cut_each_write_has_run_once_whatever_its_client_did(group, monkeypatch, seed):
+    """A client waits, or repeats its write on a new connection, or has asked for no reply and leaves."""
+    monkeypatch.setattr(tunnels, "CHECK_S", 0.05)
+    rng = random.Random(seed)
+    admin = await client_in_tunnel(group)
+    habits = ["waits", "closes", "resets", "closes-late", "is-quiet", "turns-quiet"]
+    plans = [(habit, secure) for habit in habits for secure in (False, True) for _ in range(2)]
+    rng.shuffle(plans)
+    clients = {
+        f"{habit}:{secure}:{at}": await group.client(secure=secure)
+        for at, (habit, secure) in enumerate(plans)
+    }
+
+    def those(*wanted):
+        return [(key, client) for key, client in clients.items() if key.partition(":")[0] in wanted]
+
+    for _, client in those("is-quiet"):
+        await client.send(b"CLIENT", b"REPLY", b"OFF")
+        await until(lambda client=client: client.session.command_count == 2)
+
+    (tunnel,) = group.endpoints._tunnels._open
+    large_key, _ = rng.choice(those("waits", "closes", "resets", "closes-late", "is-quiet"))
+    with dropping_packets(other_end_of(tunnel.fd)):
+        for key, client in clients.items():
+            shape = "large" if key == large_key else rng.choice(["single", "transaction"])
+            preface = b"CLIENT REPLY OFF\r\n" * key.startswith("turns-quiet")
+            await client.stream.send_all(preface + writes_of(key, shape) + b"ECHO done\r\n")
+        for key, client in those("closes", "resets", "is-quiet", "turns-quiet"):
+            await leave(client, resets=key.startswith("resets"))
+
+        await until(lambda: socket_retransmissions(tunnel.fd) >= LOST_RETRANSMISSIONS, "lost packets")
+        retry = await client_in_tunnel(group)
+        for _, client in those("closes-late"):
+            await leave(client, resets=False)
+
+    for key, _ in those("closes", "resets", "closes-late"):
+        await retry(b"INCR", key.encode())
+
+    for key, client in clients.items():
+        if key.startswith("waits"):
+            while await client.reply() != b"done":
+                pass
+        else:
+            await until(lambda client=client: client.session.fd < 0, f"the node to close {key}")
+    assert {key: await admin(b"GET", key.encode()) for key in clients} == dict.fromkeys(clients, b"1")
 
 
 @pytest.mark.extended
 @pytest.mark.known_failure("TCP delivers a write after its client has repeated it", match="^it ran 2 times")
-async def test_a_write_that_a_cut_has_caught_does_not_run_after_its_retry(group):
+async def test_outside_a_tunnel_a_write_that_a_cut_has_caught_does_not_run_after_its_retry(group):
     group.router.config.set_many([("router-tunnels", "no")])  # so the session has the node's socket
     first = await group.client(tunnelled=False)
 

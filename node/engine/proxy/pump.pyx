@@ -51,6 +51,14 @@ def has_closed(int fd):
     return is_closed(fd)
 
 
+def discard_at_close(int fd):
+    """Makes a socket discard what it has not delivered when it closes, or when its process dies.
+
+    The kernel would otherwise deliver that after a cut, when a client has long since written again.
+    """
+    reset_at_close(fd, True)
+
+
 def unread_bytes(int fd):
     """The input that waits in a socket."""
     return queued_bytes(fd, FIONREAD)

@@ -18,6 +18,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport channel_at, socket_end, socket_send
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.pump cimport Pump
+from node.engine.sockets.tcp_state cimport is_closed
 
 cdef enum:
     UNREAD_BYTES_MAX = 256 * 1024  # above this much unsent output, reading from the sender pauses
@@ -127,6 +128,11 @@ cdef class CarriedNode(Carried):
             return sock.getsockname()[1]
         finally:
             sock.detach()
+
+
+def has_client_left(CarriedNode side not None):
+    """Whether the client of this pair has closed, even if some of its input is still unread."""
+    return side.other is None or side.other.input_ended or is_closed(side.other.fd)
 
 
 def _drained(Carried session):

@@ -1,5 +1,5 @@
 # Channels: the connections inside a tunnel. Each has a descriptor that the calls below treat as a socket's.
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from posix.unistd cimport close
 
 from node.engine.memory.buf cimport Buf
@@ -26,6 +26,8 @@ cdef enum Effect:
     ACCEPTED  # the answers to multiplexer_open
     REFUSED
     BUFFERED  # the input of a channel that is not being read has grown
+    ASKED  # the node holds late input: call channel_report_left for each client that may have repeated it, then multiplexer_answer
+    ANSWERED  # the late input can be read
 
 cdef struct Queue:
     Channel *first
@@ -47,6 +49,7 @@ cdef struct Channel:
     uint32_t owed  # bits by kind of frame: not written yet, for lack of room
     uint32_t received  # bits by kind of frame
     bint ended  # this side sends no more
+    bint has_left  # at the node: the router has reported that its client closed in a cut
     uint32_t interest  # as in epoll
     uint64_t tag
     bint newcomer  # in its TLS handshake
@@ -71,6 +74,18 @@ cdef struct Multiplexer:
     Queue newcomers
     bint idle  # the event loop looks at it again only after a write to wake_fd
     int wake_fd
+    uint32_t owed  # bits by kind of frame, for those without a channel
+    int64_t now_ms  # this side's clock, which the owner sets
+    int64_t asked_about_ms  # by the router's clock, when it wrote the frame that made the node ask
+    # At the router:
+    bint stamps  # the node takes CLOCK frames
+    int64_t stamped_ms
+    # At the node:
+    bint is_stamped  # a CLOCK frame has arrived
+    uint32_t stamp_ms  # its value
+    uint32_t offset_ms  # our clock minus the router's, for a frame that arrives at once
+    int64_t silent_ms  # the last time at which the owner has found nothing to read
+    bint holds  # no channel is served until the router's answer
 
 
 cdef int multiplexer_begin(Multiplexer *multiplexer, int socket_fd, int wake_fd, bint opens) except -1
@@ -83,6 +98,7 @@ cdef int multiplexer_open(Multiplexer *multiplexer, int port, int port_fd, bint 
 cdef Py_ssize_t multiplexer_apply(Multiplexer *multiplexer, Span input, Effect *effect, Channel **channel) except -2
 # Drops the first sent_bytes of `out`.
 cdef void multiplexer_sent(Multiplexer *multiplexer, Py_ssize_t sent_bytes) noexcept
+cdef void multiplexer_answer(Multiplexer *multiplexer) noexcept
 # The channel that has waited longest with an event, or NULL. It keeps its place.
 cdef Channel *first_ready(Queue *queue) noexcept
 cdef void move_to_end(Channel *channel) noexcept
@@ -90,6 +106,7 @@ cdef uint32_t channel_events(const Channel *channel) noexcept
 
 cdef Channel *channel_at(int fd) noexcept  # NULL: not an open channel
 cdef void channel_accept(Channel *channel) noexcept
+cdef void channel_report_left(Channel *channel) noexcept
 # As the system calls: they return -1 and set errno.
 cdef ssize_t channel_receive(int fd, void *into, size_t len_bytes) noexcept
 cdef ssize_t channel_send(int fd, const Span *pieces, int count) noexcept

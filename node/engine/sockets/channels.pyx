@@ -12,14 +12,21 @@ A frame has a header of 8 bytes, in little-endian order: its kind (1), a flag (1
     END     the sender sends no more data
     CLOSE   the sender has closed the channel. Its number is free once both sides have sent this
 
+Version 2 adds the frames by which a node learns that a client has given up on a late request (tunnels.pyx). Only LEFT has a channel.
+
+    CLOCK   from the router. The value is its clock in ms, modulo 2**32, when it wrote the frames that follow
+    ASK     from the node, which holds all input until the answer. The value is the CLOCK of a frame that was late
+    LEFT    from the router. The channel's client has closed, and the tunnel has lost packets since that CLOCK
+    ANSWER  from the router, behind all LEFT frames. The value is its clock
+
 Each direction begins with WINDOW_BYTES of credit. The receiver can therefore buffer whatever arrives, and a slow client never stops
-the others. A change to the frames or the window needs a new TUNNEL_VERSION (node/network/client_ports.py).
+the others. A change to the frames or the window needs a new version (TUNNEL_VERSIONS in node/network/client_ports.py).
 """
 
 import os
 
 from libc.errno cimport EAGAIN, EBADF, EPIPE
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc, realloc
 from libc.string cimport memcpy, memmove
 from posix.unistd cimport close, write
@@ -46,6 +53,10 @@ cdef enum:
     CREDIT = 4
     END = 5
     CLOSE = 6
+    LEFT = 7
+    CLOCK = 8
+    ASK = 9
+    ANSWER = 10
 
 cdef enum:
     HEADER_BYTES = 8
@@ -55,6 +66,8 @@ cdef enum:
     OUT_BYTES = 512 * 1024
     BULK_OUT_BYTES = 256 * 1024  # large sends fill `out` only so far, which leaves room for small sends of other channels
     SMALL_BYTES = 4096
+    STAMP_MS = 20  # between two CLOCK frames, at least
+    LATE_MS = 250  # far less than two lost retransmissions take. A needless question costs one round trip
 
 # The open channels of this process, by descriptor.
 cdef Channel **table = NULL
@@ -130,6 +143,8 @@ cdef void _note(Channel *channel) noexcept:
 cdef Channel *first_ready(Queue *queue) noexcept:
     cdef Channel *channel = queue.first
     cdef Channel *following
+    if channel != NULL and channel.multiplexer.holds:
+        return NULL
     while channel != NULL and channel_events(channel) == 0:
         following = channel.next
         if not _belongs_in_queue(channel):
@@ -152,21 +167,29 @@ cdef int channel_watch(int fd, uint32_t events, uint64_t tag, bint newcomer) exc
 # -------------------------------------------------------------------------------------- writing frames
 
 cdef inline Py_ssize_t _room_bytes(const Multiplexer *multiplexer, Py_ssize_t limit_bytes) noexcept:
-    """For the data of one more frame; negative if not even its header fits."""
-    return limit_bytes - multiplexer.out_bytes - HEADER_BYTES
+    """For the data of one more frame; negative if not even its header and a CLOCK frame fit."""
+    return limit_bytes - multiplexer.out_bytes - 2 * HEADER_BYTES
 
 
-cdef void _write_header(Channel *channel, int kind, Py_ssize_t value) noexcept:
-    cdef uint8_t *at = channel.multiplexer.out + channel.multiplexer.out_bytes
+cdef void _append_header(Multiplexer *multiplexer, int kind, bint flag, int number, int64_t value) noexcept:
+    cdef uint8_t *at = multiplexer.out + multiplexer.out_bytes
     cdef int index
     at[0] = <uint8_t> kind
-    at[1] = kind == OPEN and channel.secure
-    at[2] = <uint8_t> channel.number
-    at[3] = <uint8_t> (channel.number >> 8)
+    at[1] = flag
+    at[2] = <uint8_t> number
+    at[3] = <uint8_t> (number >> 8)
     for index in range(4):
         at[4 + index] = <uint8_t> (value >> (8 * index))
-    channel.multiplexer.out_bytes += HEADER_BYTES
-    _wake(channel.multiplexer)
+    multiplexer.out_bytes += HEADER_BYTES
+    _wake(multiplexer)
+
+
+cdef inline void _write_header(Channel *channel, int kind, Py_ssize_t value) noexcept:
+    cdef Multiplexer *multiplexer = channel.multiplexer
+    if multiplexer.stamps and multiplexer.now_ms - multiplexer.stamped_ms >= STAMP_MS:
+        multiplexer.stamped_ms = multiplexer.now_ms
+        _append_header(multiplexer, CLOCK, False, 0, multiplexer.now_ms)
+    _append_header(multiplexer, kind, kind == OPEN and channel.secure, channel.number, value)
 
 
 cdef void _settle(Channel *channel) noexcept:
@@ -175,7 +198,7 @@ cdef void _settle(Channel *channel) noexcept:
     cdef int kind
     if multiplexer.lost:
         channel.owed = 0
-    for kind in range(OPEN, CLOSE + 1):
+    for kind in range(OPEN, LEFT + 1):
         if not channel.owed & _bit(kind):
             continue
         if _room_bytes(multiplexer, OUT_BYTES) < 0:
@@ -201,6 +224,26 @@ cdef inline void _owe(Channel *channel, int kind) noexcept:
     _settle(channel)
 
 
+cdef void _settle_tunnel(Multiplexer *multiplexer) noexcept:
+    """Writes the ASK or ANSWER that this side owes, behind all that the channels owe."""
+    if not multiplexer.owed or multiplexer.lost or multiplexer.owes or _room_bytes(multiplexer, OUT_BYTES) < 0:
+        return
+    if multiplexer.owed == _bit(ASK):
+        _append_header(multiplexer, ASK, False, 0, multiplexer.asked_about_ms)
+    else:
+        _append_header(multiplexer, ANSWER, False, 0, multiplexer.now_ms)
+    multiplexer.owed = 0
+
+
+cdef void multiplexer_answer(Multiplexer *multiplexer) noexcept:
+    multiplexer.owed = _bit(ANSWER)
+    _settle_tunnel(multiplexer)
+
+
+cdef void channel_report_left(Channel *channel) noexcept:
+    _owe(channel, LEFT)
+
+
 cdef void multiplexer_sent(Multiplexer *multiplexer, Py_ssize_t sent_bytes) noexcept:
     cdef int number
     if sent_bytes == 0:
@@ -212,6 +255,7 @@ cdef void multiplexer_sent(Multiplexer *multiplexer, Py_ssize_t sent_bytes) noex
         for number in range(multiplexer.numbers_end):
             if multiplexer.channels[number] != NULL and multiplexer.channels[number].owed:
                 _settle(multiplexer.channels[number])
+    _settle_tunnel(multiplexer)
 
 
 # ------------------------------------------------------------------------------------- the socket calls
@@ -233,6 +277,8 @@ cdef ssize_t channel_receive(int fd, void *into, size_t len_bytes) noexcept:
     cdef Py_ssize_t got
     if channel == NULL:
         return fail_with(EBADF)
+    if channel.multiplexer.holds:
+        return fail_with(EAGAIN)
     if channel.inbox.used_bytes == 0:
         return 0 if channel_input_ended(fd) else fail_with(EAGAIN)
     got = min(channel.inbox.used_bytes, <Py_ssize_t> len_bytes)
@@ -386,6 +432,7 @@ cdef void multiplexer_lose(Multiplexer *multiplexer) noexcept:
     cdef Channel *channel
     cdef int number
     multiplexer.lost = True
+    multiplexer.holds = False
     multiplexer.socket_fd = -1
     multiplexer.out_bytes = 0
     for number in range(multiplexer.numbers_end):
@@ -454,6 +501,42 @@ cdef bint _is_allowed(const Channel *channel, int kind, Py_ssize_t value) noexce
     return kind == END or (kind == DATA and 0 < value <= min(channel.peer_credit_bytes, <Py_ssize_t> DATA_BYTES_MAX))
 
 
+cdef bint _apply_to_tunnel(Multiplexer *multiplexer, int kind, Channel *channel, uint32_t value, Effect *effect) noexcept:
+    """Applies a frame of version 2. Returns whether the peer may send it."""
+    cdef uint32_t age_ms = <uint32_t> multiplexer.now_ms - value  # at the node, it includes the offset
+    if kind == ASK and multiplexer.stamps:
+        multiplexer.asked_about_ms = multiplexer.now_ms - age_ms
+        effect[0] = ASKED
+        return True
+    if multiplexer.opens or not (kind == CLOCK or (multiplexer.holds and kind in (LEFT, ANSWER))):
+        return False
+
+    if kind == LEFT:
+        if channel != NULL:  # both sides may have closed it by now
+            channel.has_left = True
+        return True
+
+    # The quickest frame gives the offset. An answer begins anew, because the clocks may have drifted apart.
+    if kind == ANSWER or not multiplexer.is_stamped or <int32_t> (age_ms - multiplexer.offset_ms) < 0:
+        multiplexer.offset_ms = age_ms
+    multiplexer.stamp_ms = value
+    multiplexer.is_stamped = True
+    if kind == ANSWER:
+        multiplexer.holds = False
+        effect[0] = ANSWERED
+    return True
+
+
+# A frame is late if we looked for it in vain long after it was written. A frame that has waited for a busy node is not.
+cdef inline void _ask_if_late(Multiplexer *multiplexer) noexcept:
+    cdef uint32_t due_ms = multiplexer.stamp_ms + multiplexer.offset_ms
+    if multiplexer.is_stamped and not multiplexer.holds and <int32_t> (<uint32_t> multiplexer.silent_ms - due_ms) > LATE_MS:
+        multiplexer.holds = True
+        multiplexer.asked_about_ms = multiplexer.stamp_ms
+        multiplexer.owed = _bit(ASK)
+        _settle_tunnel(multiplexer)
+
+
 cdef Py_ssize_t multiplexer_apply(Multiplexer *multiplexer, Span input, Effect *effect, Channel **found) except -2:
     cdef const uint8_t *at = input.at
     cdef Channel *channel
@@ -466,6 +549,8 @@ cdef Py_ssize_t multiplexer_apply(Multiplexer *multiplexer, Span input, Effect *
     number = at[2] | at[3] << 8
     value = at[4] | at[5] << 8 | at[6] << 16 | <Py_ssize_t> at[7] << 24
     channel = found[0] = multiplexer.channels[number]
+    if kind > CLOSE:
+        return HEADER_BYTES if _apply_to_tunnel(multiplexer, kind, channel, <uint32_t> value, effect) else -1
     if channel == NULL:
         if kind != OPEN or multiplexer.opens or value > 65535:
             return -1
@@ -481,6 +566,7 @@ cdef Py_ssize_t multiplexer_apply(Multiplexer *multiplexer, Span input, Effect *
             return 0
         channel.peer_credit_bytes -= value
         if channel.fd >= 0:
+            _ask_if_late(multiplexer)
             _keep(channel, at + HEADER_BYTES, value)
             _note(channel)
             if not channel.interest & EPOLLIN:

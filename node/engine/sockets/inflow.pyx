@@ -408,6 +408,20 @@ cdef class Inflow(Outflow):
             if (has_closed or session in self._leaving) and not wants_no_reply(session):
                 self.close(session, reason)
 
+    def drop_given_up(self, Session session not None, str reason):
+        """Closes a client whose input has come too late, without running that input, unless it has asked for no reply."""
+        if session.fd < 0:
+            return
+        try:
+            # In a halt, the running command may point into the session's input.
+            if not (progress.halted or session.closing or session in self._newcomers or wants_no_reply(session)):
+                self._read_rest(session)
+        except MemoryError as error:
+            self._starve(session, error)
+            return
+        if not wants_no_reply(session):
+            self.close(session, reason)
+
     def dismiss(self, Session session not None, str reason):
         """Closes a client that has done nothing wrong. A proxy first awaits the replies to its requests under way."""
         self.close(session, reason)

@@ -707,6 +707,8 @@ cdef class Pump(Inflow):
         self._measure_ticks()
         self._resume_listening()
         self._lingering.expire(self.engine.monotonic_ms)
+        if self.tunnels.count:
+            self.tunnels.tick()
         if self.overflow_sessions:
             self.overflow.review()
         for session in beyond_backlog(self._leaving):

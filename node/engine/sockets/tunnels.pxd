@@ -18,7 +18,9 @@ cdef class Tunnel:
     cdef Py_ssize_t _in_bytes
     cdef bint _readable
     cdef bint _blocked  # the socket is full, and is watched for room
+    cdef int64_t _cut_ms  # when it last lost its packets
     cdef readonly int64_t received_bytes
+    cdef public object has_left  # callable(session) -> whether the client behind this session has closed
     cdef public object on_open  # callable(fd, secure) -> whether the pump has adopted the channel
     cdef public object on_answer  # callable(fd, accepted)
     cdef public object on_close  # callable(reason)
@@ -26,6 +28,8 @@ cdef class Tunnel:
     cdef int _receive(self) except -1
     cdef int _apply_frames(self) except -1
     cdef int _act(self, Effect effect, Channel *channel) except -1
+    cdef int _answer(self) except -1
+    cdef int _drop_late_input(self, bint of_all) except -1
     cdef int _flush(self) except -1
 
 
@@ -37,5 +41,6 @@ cdef class Tunnels:
     cdef int add_events(self, epoll_event *events, int count, int room) except -1
     cdef int next_newcomer(self, epoll_event *into) except -1  # as the poller's
     cdef int newcomers_wait(self) except -1
+    cdef int tick(self) except -1  # a few times a second: notes which tunnels have nothing to read
     cdef int flush(self) except -1  # sends what the channels have written
     cdef int have_work(self) except -1  # whether there is work that epoll will not report

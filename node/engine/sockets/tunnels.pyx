@@ -9,13 +9,18 @@ still has its own session at the node, and nobody parses its bytes on the way.
 
 A tunnel is not a session, so nothing that lists, limits or closes clients applies to it. If it ends, all its channels end.
 
-Rejected: sharing a session for simple commands, as the proxy does. CLIENT LIST, CLIENT KILL, WAIT, the limits of clients and TLS
-would no longer work as at the node. Also rejected: passing the client's socket to the node, which works only on one machine.
+After a cut, TCP delivers requests whose clients have timed out, closed and sent them again. So a node that gets late input asks the
+router which clients have left meanwhile, and drops their requests, as it does after a lapsed lease (leaving.pyx). The router names
+them only if it has seen the tunnel lose its packets, because requests that have only waited for a busy node must run.
+
+Rejected: resetting the tunnel when a client gives up. That would close all other clients, and double their writes.
+Also rejected: sharing a session for simple commands, as the proxy does. CLIENT LIST, CLIENT KILL, WAIT, the limits of clients and TLS
+would no longer work as at the node. Passing the client's socket to the node would work only on one machine.
 """
 
 from cpython.object cimport PyObject
 from libc.errno cimport EAGAIN, EINTR, errno
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memmove
 from posix.unistd cimport close
@@ -24,6 +29,8 @@ from node.engine.memory.span cimport span_of
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport (
     ACCEPTED,
+    ANSWERED,
+    ASKED,
     BUFFERED,
     FRAME_BYTES_MAX,
     NO_CHANNEL,
@@ -33,9 +40,12 @@ from node.engine.sockets.channels cimport (
     channel_at,
     channel_close,
     channel_events,
+    channel_input_ended,
+    channel_report_left,
     first_ready,
     is_channel,
     move_to_end,
+    multiplexer_answer,
     multiplexer_apply,
     multiplexer_begin,
     multiplexer_free,
@@ -47,6 +57,8 @@ from node.engine.sockets.channels cimport (
     socket_send,
 )
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT, NEWCOMERS_TAG
+from node.engine.sockets.tcp_state cimport FIONREAD, queued_bytes
+from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 from node.engine.sockets.tls cimport TLS_RECORD_BYTES, TlsStream, tls_end, tls_read_ahead, tls_receive, tls_send, tls_unread
 
 cdef enum:
@@ -55,6 +67,17 @@ cdef enum:
 
 cdef inline uint64_t _tag_of(int fd) noexcept:
     return <uint64_t> fd << 8 | TUNNEL_TAG
+
+
+cdef inline Session _session_of(Channel *channel):
+    """None if the pump does not serve this channel."""
+    if channel.fd < 0 or channel.tag == 0 or channel.tag & 1:
+        return None
+    return <Session> <PyObject *> <void *> channel.tag
+
+
+cdef inline int64_t _now_ms() noexcept:
+    return clock_us(CLOCK_BOOTTIME) // 1000  # the engine's clock stands still between turns, and during a script
 
 
 cdef class Tunnel:
@@ -67,6 +90,7 @@ cdef class Tunnel:
         if self._in == NULL:
             raise MemoryError("no memory for a tunnel")
         multiplexer_begin(&self._multiplexer, -1, pump.poller.wake_fd, opens)
+        self._multiplexer.now_ms = self._multiplexer.silent_ms = _now_ms()
 
     def __dealloc__(self):
         if self._tls != NULL:
@@ -91,6 +115,7 @@ cdef class Tunnel:
         Returns:
             The channel's descriptor, or None if the tunnel is closed or full.
         """
+        self._multiplexer.now_ms = _now_ms()
         cdef int fd = multiplexer_open(&self._multiplexer, port, port_fd, secure)
         if fd < 0:
             close(port_fd)
@@ -98,8 +123,13 @@ cdef class Tunnel:
         self._flush()
         return fd
 
+    def note_cut(self):
+        """Call it at the router, again and again, while the socket loses its packets. Set `has_left` first."""
+        self._cut_ms = _now_ms()
+
     def close(self, str reason not None):
         """Sends what the socket takes at once, and closes it. Does nothing if it is closed."""
+        cdef bint held = self._multiplexer.holds
         if self._fd < 0:
             return
         self._flush()
@@ -108,6 +138,8 @@ cdef class Tunnel:
         close(self._fd)
         self._fd, self._tls, self._readable, self._blocked = -1, NULL, False, False
         multiplexer_lose(&self._multiplexer)
+        if held:  # the router closes all its clients
+            self._drop_late_input(True)
         self._pump.engine.python_calls += 1
         if self.on_close is not None:
             self.on_close(reason)
@@ -153,11 +185,15 @@ cdef class Tunnel:
         return 0
 
     cdef int _act(self, Effect effect, Channel *channel) except -1:
-        cdef int fd = channel.fd
+        cdef int fd = -1 if channel == NULL else channel.fd
         cdef bint adopted = False
         if effect == BUFFERED:
-            if self._pump._weighs and channel.tag != 0 and not channel.tag & 1:
-                self._pump._weigh(<Session> <PyObject *> <void *> channel.tag)
+            if self._pump._weighs and _session_of(channel) is not None:
+                self._pump._weigh(_session_of(channel))
+        elif effect == ASKED:
+            self._answer()
+        elif effect == ANSWERED:
+            self._drop_late_input(False)
         elif effect == OPENED:
             try:
                 adopted = self.on_open(fd, channel.secure)
@@ -170,6 +206,38 @@ cdef class Tunnel:
         else:
             self._pump.engine.python_calls += 1
             self.on_answer(fd, effect == ACCEPTED)
+        return 0
+
+    cdef int _answer(self) except -1:
+        cdef Channel *channel
+        cdef int number
+        if self._cut_ms > 0 and self._cut_ms >= self._multiplexer.asked_about_ms:
+            for number in range(self._multiplexer.numbers_end):
+                channel = self._multiplexer.channels[number]
+                if channel == NULL:
+                    continue
+                session = _session_of(channel)
+                if channel.fd < 0 or channel.ended or (session is not None and self.has_left(session)):
+                    channel_report_left(channel)
+        multiplexer_answer(&self._multiplexer)
+        return 0
+
+    cdef int _drop_late_input(self, bint of_all) except -1:
+        cdef Channel *channel
+        cdef int number
+        cdef list leavers = []
+        for number in range(self._multiplexer.numbers_end):
+            channel = self._multiplexer.channels[number]
+            if channel == NULL or not (channel.has_left or of_all):
+                continue
+            channel.has_left = False
+            was_in_time = channel.inbox.used_bytes == 0 and channel_input_ended(channel.fd)
+            if not was_in_time and _session_of(channel) is not None:
+                leavers.append(_session_of(channel))
+
+        for session in leavers:
+            self._pump.engine.python_calls += 1
+            self._pump.drop_given_up(session, "it has left while a cut held its requests")
         return 0
 
     cdef int _flush(self) except -1:
@@ -202,8 +270,11 @@ cdef class Tunnels:
     def __cinit__(self):
         self._all = []
 
-    def adopt(self, Outflow pump not None, int fd, TlsStream tls=None):
+    def adopt(self, Outflow pump not None, int fd, int version, TlsStream tls=None):
         """Returns the router's end of a tunnel that the node has agreed to. It owns the non-blocking socket, even if this fails.
+
+        Args:
+            version: of the frames, as agreed.
 
         Raises:
             OSError: the pump cannot watch the socket.
@@ -215,6 +286,7 @@ cdef class Tunnels:
         except (OSError, MemoryError):
             close(fd)
             raise
+        tunnel._multiplexer.stamps = version >= 2
         return _begin(self, tunnel, fd, NULL if tls is None else tls.take())
 
     def take_over(self, Outflow pump not None, Session session not None):
@@ -239,8 +311,10 @@ cdef class Tunnels:
         cdef Channel *first
         cdef int index, polled = count, end = count + room
         cdef bint newcomers = False
+        cdef int64_t now_ms = _now_ms()
         for tunnel in self._all:
             tunnel._multiplexer.idle = False
+            tunnel._multiplexer.now_ms = now_ms
         for tunnel in self._all:
             for index in range(polled):
                 if events[index].data.u64 == _tag_of(tunnel._fd) and events[index].events != EPOLLOUT:
@@ -283,6 +357,14 @@ cdef class Tunnels:
             if first_ready(&tunnel._multiplexer.newcomers) != NULL:
                 return True
         return False
+
+    cdef int tick(self) except -1:
+        cdef Tunnel tunnel
+        cdef int64_t now_ms = _now_ms()
+        for tunnel in self._all:
+            if tunnel._multiplexer.is_stamped and not tunnel._readable and queued_bytes(tunnel._fd, FIONREAD) == 0:
+                tunnel._multiplexer.silent_ms = now_ms
+        return 0
 
     cdef int flush(self) except -1:
         cdef Tunnel tunnel

@@ -4,18 +4,20 @@ import os
 import random
 import socket
 import struct
+import time
 from contextlib import ExitStack, suppress
 
 import pytest
 
 from node.engine.proxy.pump import ProxyPump
+from node.engine.proxy.tcp_relay import has_client_left
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 from node.engine.sockets.census import memory_of
 from router.tcp_relay import TcpRelay
 from router.tunnels import ChannelEnd
 
-OPEN, ACCEPT, DATA, CREDIT, END, CLOSE = range(1, 7)
+OPEN, ACCEPT, DATA, CREDIT, END, CLOSE, LEFT, CLOCK, ASK, ANSWER = range(1, 11)
 WINDOW_BYTES = 256 * 1024
 TURNS_MAX = 100_000
 
@@ -31,14 +33,15 @@ def data(payload: bytes, number: int = 0) -> bytes:
 class End(ExitStack):
     """One end of a tunnel. It relays each channel to a socket pair, whose other side is in `sockets`."""
 
-    def __init__(self, sock: socket.socket, *, opens: bool) -> None:
+    def __init__(self, sock: socket.socket, *, opens: bool, version: int = 2) -> None:
         super().__init__()
         self.pump = ProxyPump(Engine(hash_key=b"k" * 16, clock_ms=1))
         self.relay, self.sockets, self.reasons, self.accepts = TcpRelay(self.pump), [], [], True
         self.callback(self.pump.close_all)
         sock.setblocking(False)
         if opens:
-            self.tunnel = self.pump.tunnels.adopt(self.pump, sock.detach())
+            self.tunnel = self.pump.tunnels.adopt(self.pump, sock.detach(), version)
+            self.tunnel.has_left = has_client_left
         else:
             self.pump.adopt(sock.detach(), session := Session(self.pump.engine))
             self.tunnel = self.pump.tunnels.take_over(self.pump, session)
@@ -205,6 +208,95 @@ def test_the_frames_are_those_of_version_1_however_they_arrive(stack):
     assert peer.recv(100) == frame(ACCEPT, 258) + data(b"answer", 258)
 
 
+def end_with_peer(stack, **options) -> tuple[End, socket.socket]:
+    peer, sock = socket.socketpair()
+    peer.setblocking(False)
+    return stack.enter_context(End(sock, **options)), stack.enter_context(peer)
+
+
+def available(sock: socket.socket) -> bytes | None:
+    """None if nothing has arrived, and empty at the end."""
+    with suppress(BlockingIOError):
+        return sock.recv(1 << 20)
+    return None
+
+
+def frames_in(received: bytes) -> list[tuple[int, int]]:
+    """The kind and the channel of each frame."""
+    found, at = [], 0
+    while at < len(received):
+        kind, _, number, value = struct.unpack_from("<BBHI", received, at)
+        found.append((kind, number))
+        at += 8 + (value if kind == DATA else 0)
+    return found
+
+
+@pytest.mark.parametrize("clock_ms", [5_000, 2**31 + 100, 100])  # the late clock may lie before a wrap
+@pytest.mark.parametrize("ending", ["answer", "loss"])
+def test_late_input_waits_for_the_answer_and_is_dropped_without_one(stack, clock_ms, ending):
+    node, peer = end_with_peer(stack, opens=False)
+    late_ms = (clock_ms - 5_000) % 2**32
+    peer.send(frame(CLOCK, 0, clock_ms) + frame(OPEN) + data(b"early"))
+    settle(node)
+    assert (available(node.sockets[0]), len(available(peer))) == (b"early", 8)
+
+    peer.send(frame(CLOCK, 0, late_ms) + data(b"kept") + frame(LEFT, 2))  # channel 2 may have ended
+    settle(node)
+    assert available(peer) == frame(ASK, 0, late_ms)
+    assert available(node.sockets[0]) is None
+
+    if ending == "answer":
+        peer.send(frame(ANSWER, 0, late_ms) + data(b", and more"))
+        settle(node)
+        assert (available(node.sockets[0]), available(peer)) == (b"kept, and more", None)
+    else:
+        peer.close()
+        settle(node)
+        assert available(node.sockets[0]) == b""
+
+
+def test_input_that_has_only_waited_for_the_node_is_not_late(stack):
+    node, peer = end_with_peer(stack, opens=False)
+    peer.send(frame(CLOCK) + frame(OPEN))
+    settle(node)
+    peer.send(data(b"waited"))
+    time.sleep(0.4)  # the node's pause
+    node.pump.tick()
+    settle(node)
+    assert (available(node.sockets[0]), available(peer)) == (b"waited", frame(ACCEPT))
+
+
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_the_router_names_its_closed_clients_only_after_a_cut(stack, is_cut):
+    router, peer = end_with_peer(stack, opens=True)
+    for _ in range(3):
+        router.open()
+    peer.send(b"".join(frame(ACCEPT, number) for number in range(3)))
+    settle(router)
+    stamp = available(peer)[:8]
+    router.sockets[1].close()
+    router.sockets[2].shutdown(socket.SHUT_WR)
+    settle(router)
+    available(peer)
+
+    if is_cut:
+        router.tunnel.note_cut()
+    peer.send(bytes([ASK]) + stamp[1:])
+    settle(router)
+    answer = [each for each in frames_in(available(peer)) if each[0] != CLOCK]
+    assert answer == [(LEFT, 1), (LEFT, 2)] * is_cut + [(ANSWER, 0)]
+
+
+def test_a_node_of_version_1_gets_no_frame_of_version_2(stack):
+    router, peer = end_with_peer(stack, opens=True, version=1)
+    router.open()
+    peer.send(frame(ACCEPT))
+    settle(router)
+    router.sockets[0].send(b"ask")
+    settle(router)
+    assert available(peer) == frame(OPEN, 0, 1) + data(b"ask")
+
+
 @pytest.mark.parametrize(
     ("opens", "frames"),
     [
@@ -213,7 +305,13 @@ def test_the_frames_are_those_of_version_1_however_they_arrive(stack):
         (False, frame(OPEN, value=65_536)),
         (False, frame(OPEN) * 2),
         (False, frame(OPEN) + frame(ACCEPT)),
-        (False, frame(OPEN) + frame(7)),
+        (False, frame(OPEN) + frame(11)),
+        (False, frame(OPEN) + frame(LEFT)),
+        (False, frame(ANSWER)),
+        (False, frame(ASK)),
+        (True, frame(CLOCK)),
+        (True, frame(LEFT)),
+        (True, frame(ANSWER)),
         (False, frame(OPEN) + frame(DATA)),
         (False, frame(OPEN) + frame(DATA, value=65_537)),
         (False, frame(OPEN) + frame(DATA, value=0xFFFFFFFF)),
