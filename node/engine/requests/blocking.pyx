@@ -275,7 +275,7 @@ cdef class Blocking(Call):
         try:
             next(steps)
             while not self.may_block or self.waker is None:
-                checkpoint(CHECK_WORK)
+                checkpoint(CHECK_WORK + 1)  # always a check, or the next step could begin with no work left
                 next(steps)
         except StopIteration as end:
             return end.value

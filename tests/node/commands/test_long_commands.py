@@ -572,3 +572,20 @@ def test_monitor_quotes_a_word_of_many_batches(server, client):
         client.set("k", "a" * 5000 + "\n" + "b" * 5000)
         shown = next(each["command"] for each in monitor.listen() if each["command"].startswith("SET"))
     assert shown == "SET k " + "a" * 5000 + "\\n" + "b" * 5000
+
+
+@pytest.mark.parametrize("around", ["transaction", "script"])
+def test_a_long_keys_takes_about_the_same_processor_time_wherever_it_runs(client, around):
+    def cost_s(function):
+        before_s = client.info("cpu")["used_cpu_user"]
+        function()
+        return client.info("cpu")["used_cpu_user"] - before_s
+
+    pattern = "*" + "a" * 150 + "?b"
+    client.flushall()
+    client.mset({"a" * 3_000 + str(number): 1 for number in range(40)})
+    ways = {
+        "transaction": lambda: client.pipeline().keys(pattern).execute(),
+        "script": lambda: client.eval("return redis.call('KEYS', ARGV[1])", 0, pattern),
+    }
+    assert cost_s(ways[around]) < 10 * cost_s(lambda: client.keys(pattern))
