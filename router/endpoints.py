@@ -181,14 +181,17 @@ class PrimaryWatch:
         """Returns when a connection to it is made or refused, or it is replaced."""
         while primary == self.primary:
             outage_count = self.outage_count
-            sock = await dial_eagerly(primary.host, primary.port, PROBE_TIMEOUT_MS / 1000, self._note_outage)
+            on_silence = partial(self.note_outage, primary)
+            sock = await dial_eagerly(primary.host, primary.port, PROBE_TIMEOUT_MS / 1000, on_silence)
             if sock is not None:
                 sock.close()
             if sock is not None or outage_count == self.outage_count:
                 return
 
-    def _note_outage(self) -> None:
-        self.outage_count += 1
+    def note_outage(self, node: PrimaryAddress) -> None:
+        """Records that this node's machine does not answer."""
+        if node == self.primary:
+            self.outage_count += 1
 
     async def serving(self) -> PrimaryAddress:
         """Waits until the primary serves, and returns it.
@@ -217,7 +220,7 @@ class PrimaryWatch:
             has_waited |= pause.cancelled_caught
             stays_alone = was_alone and not self._cluster.health.reaches_majority
             if pause.cancelled_caught and stays_alone:
-                self._note_outage()
+                self.outage_count += 1
 
 
 def _is_dead(node: PrimaryAddress, topology: Topology) -> bool:
@@ -285,7 +288,7 @@ class Endpoints:
         self._users = users
         self._accepting = trio.CancelScope()
         self._acceptors: trio.Nursery | None = None  # the parent of the clients that have no node yet
-        self._tunnels = NodeTunnels(pump)
+        self._tunnels = NodeTunnels(pump, self.watch.note_outage)
         self._listeners: list[socket.socket] = []
         self._resumed: trio.Event | None = None  # while the ports are suspended
         self._is_stopping = False

@@ -96,7 +96,7 @@ class TcpRelay(Generic[Label]):
         """Closes the pairs whose label is `chosen`. Clients still get the replies received so far.
 
         They may repeat their other requests, so a connection of their own discards those that it still holds.
-        A channel cannot, unless its tunnel is closed too.
+        In a tunnel, the node drops those that a cut has held.
         """
         for node in [node for label, node in self._pairs.values() if chosen(label)]:
             if undelivered_bytes(node.fd):  # otherwise close it plainly, because TCP repeats no reset

@@ -30,7 +30,7 @@ from node.network.client_ports import OTHER_VERSION, TUNNEL_VERSIONS
 from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
 from node.network.tcp_health import LOST_RETRANSMISSIONS, socket_retransmissions
-from router.relay_sockets import dial
+from router.relay_sockets import dial_eagerly
 from router.time_limits import TUNNEL_S
 
 if TYPE_CHECKING:
@@ -159,8 +159,13 @@ class NodeTunnels:
 
     _nursery: trio.Nursery
 
-    def __init__(self, pump: Pump) -> None:
+    def __init__(self, pump: Pump, on_silence: Callable[[PrimaryAddress], None]) -> None:
+        """
+        Args:
+            on_silence: called again and again while a node is out of reach for new clients.
+        """
         self._pump = pump
+        self._on_silence = on_silence
         self._open: dict[_NodeTunnel, PrimaryAddress] = {}  # the oldest first
         self._attempts: dict[PrimaryAddress, _Attempt] = {}  # a refused one stays a while
 
@@ -238,7 +243,8 @@ class NodeTunnels:
         """
         context = present_context()
         began_s = trio.current_time()
-        connected = await dial(node.host, node.port_for(secure=context is not None), DIAL_S)
+        port = node.port_for(secure=context is not None)
+        connected = await dial_eagerly(node.host, port, DIAL_S, partial(self._on_silence, node))
         if connected is None:
             attempt.is_out_of_reach = trio.current_time() >= began_s + DIAL_S
             return
@@ -265,6 +271,8 @@ class NodeTunnels:
                 return
             if socket_retransmissions(opened.fd) >= LOST_RETRANSMISSIONS:
                 opened.tunnel.note_cut()
+                if self._first_choice(node) in (None, opened):
+                    self._on_silence(node)
             if not opened.tunnel.channel_count and self._first_choice(node) is not opened:
                 opened.tunnel.close("new clients use another")
 

@@ -712,7 +712,7 @@ ROUTER_PARAMETERS = (
     Parameter(
         "router-tunnels", _YES_NO, True, grapevine_only=True,
         doc="Carry new clients of the primary and reader endpoints over one connection per node, which is"
-        " faster. `no`: one connection per client.",
+        " faster, and safer in a network cut. `no`: one connection per client.",
     ),
     Parameter(
         "sentinel-port", _PORT, 0, runtime=False, grapevine_only=True,

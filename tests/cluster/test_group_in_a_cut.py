@@ -10,6 +10,7 @@ import pytest
 
 from chaos.hosts import HUB, host, inside, set_firewall
 from chaos.kernels import limits_retransmission_pauses
+from client.resp import encode_command
 from tests.cluster.line_client import Connection
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, connect, holds, machines
@@ -25,6 +26,11 @@ WAYS = {
     "proxy": (PORT, "router-mode=proxy"),
 }
 OLD_VALUE = "old" * 400  # longer than anything that the router sends by itself
+SPIN = """
+local function now() local time = redis.call('TIME') return time[1] + time[2] / 1e6 end
+local ends = now() + ARGV[1]
+while now() < ends do end
+"""
 HALF_CUT_S = 3.6  # with doubling pauses, TCP would go on 6 s after such a cut
 
 
@@ -52,6 +58,13 @@ def client_of(stack, number, port, *lines):
     made = Connection(stack.enter_context(socket.create_connection((host(number), port), 30)))
     made.send(*lines)
     return made
+
+
+def primary_of(stack):
+    """Its port, and a client of it."""
+    nodes = {port: client_of(stack, NODES, port) for port in (PORT, PORT + 1)}
+    (found,) = [(port, node) for port, node in nodes.items() if node("ROLE")[0] == b"master"]
+    return found
 
 
 def cut():
@@ -119,8 +132,7 @@ def test_a_write_does_not_arrive_after_the_router_has_closed_its_client(tmp_path
 
     with machines(2), ExitStack() as stack:
         router = start_group(stack, tmp_path, *(f"--set={each}" for each in settings))
-        nodes = {port: client_of(stack, NODES, port) for port in (PORT, PORT + 1)}
-        ((port, primary),) = [(port, node) for port, node in nodes.items() if node("ROLE")[0] == b"master"]
+        port, primary = primary_of(stack)
         writer = client_of(stack, ROUTER, router_port)
         assert writer("SET record first") == b"OK"
         _, talker = (client_of(stack, ROUTER, router_port, "BLPOP jobs 0") for _ in range(2))
@@ -168,3 +180,45 @@ def test_a_write_does_not_arrive_after_its_client_has_timed_out_in_each_of_sever
             assert [writer.read(), writer.read()] == [count, b"OK"]
             assert patient.read() == count
             assert [patient("GET runs"), patient("GET record")] == [b"%d" % count, b"new"]
+
+
+def test_only_the_last_of_many_attempts_runs(tmp_path):
+    with machines(2), ExitStack() as stack:
+        start_group(stack, tmp_path)
+        for count, (attempt_count, timeout_s) in enumerate([(4, 0.5), (3, 1.0), (4, 1.0), (8, 0.2)], 1):
+            patient, writer = (client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(2))
+            assert [patient.read(), writer.read()] == [b"PONG"] * 2
+
+            cut()
+            patient.send("PING")
+            writer.send("INCR runs")
+            for _ in range(attempt_count - 1):
+                time.sleep(timeout_s)
+                writer.socket.close()
+                writer = client_of(stack, ROUTER, ENDPOINT, "INCR runs")
+            heal()
+
+            assert [writer.read(), patient.read(), patient("GET runs")] == [count, b"PONG", b"%d" % count]
+
+
+@pytest.mark.parametrize("threshold_ms", [100, 60_000], ids=["serves-others", "serves-nobody"])
+def test_a_cut_during_a_script_drops_the_same_writes(tmp_path, threshold_ms):
+    with machines(2), ExitStack() as stack:
+        start_group(stack, tmp_path)
+        _, primary = primary_of(stack)
+        assert primary(f"CONFIG SET busy-reply-threshold {threshold_ms}") == b"OK"
+        writer, quiet = (client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(2))
+        assert [writer.read(), quiet.read()] == [b"PONG"] * 2
+
+        cut()
+        primary.socket.sendall(encode_command("EVAL", SPIN, 0, 5))
+        writer.send("INCR repeated")
+        quiet.send("CLIENT REPLY OFF", "INCR quiet")
+        time.sleep(2)
+        writer.socket.close()
+        quiet.socket.close()
+        heal()
+
+        assert primary.read() is None
+        wait_until(lambda: primary("GET quiet") == b"1", "the write without a reply to run")
+        assert primary("GET repeated") is None

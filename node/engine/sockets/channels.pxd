@@ -49,7 +49,8 @@ cdef struct Channel:
     uint32_t owed  # bits by kind of frame: not written yet, for lack of room
     uint32_t received  # bits by kind of frame
     bint ended  # this side sends no more
-    bint has_left  # at the node: the router has reported that its client closed in a cut
+    int64_t sent_ms  # when this side last sent data, or tried to
+    bint has_left  # at the node: its client has closed in a cut. Nothing is read until channel_release
     uint32_t interest  # as in epoll
     uint64_t tag
     bint newcomer  # in its TLS handshake
@@ -85,6 +86,7 @@ cdef struct Multiplexer:
     uint32_t stamp_ms  # its value
     uint32_t offset_ms  # our clock minus the router's, for a frame that arrives at once
     int64_t silent_ms  # the last time at which the owner has found nothing to read
+    int64_t asked_ms
     bint holds  # no channel is served until the router's answer
 
 
@@ -107,6 +109,7 @@ cdef uint32_t channel_events(const Channel *channel) noexcept
 cdef Channel *channel_at(int fd) noexcept  # NULL: not an open channel
 cdef void channel_accept(Channel *channel) noexcept
 cdef void channel_report_left(Channel *channel) noexcept
+cdef void channel_release(Channel *channel) noexcept
 # As the system calls: they return -1 and set errno.
 cdef ssize_t channel_receive(int fd, void *into, size_t len_bytes) noexcept
 cdef ssize_t channel_send(int fd, const Span *pieces, int count) noexcept

@@ -16,7 +16,7 @@ Version 2 adds the frames by which a node learns that a client has given up on a
 
     CLOCK   from the router. The value is its clock in ms, modulo 2**32, when it wrote the frames that follow
     ASK     from the node, which holds all input until the answer. The value is the CLOCK of a frame that was late
-    LEFT    from the router. The channel's client has closed, and the tunnel has lost packets since that CLOCK
+    LEFT    from the router. Since that CLOCK, the tunnel has lost packets, and the channel has sent data. Its client has closed
     ANSWER  from the router, behind all LEFT frames. The value is its clock
 
 Each direction begins with WINDOW_BYTES of credit. The receiver can therefore buffer whatever arrives, and a slow client never stops
@@ -121,7 +121,7 @@ cdef inline bint _wants_to_send(const Channel *channel) noexcept:
 
 cdef uint32_t channel_events(const Channel *channel) noexcept:
     cdef uint32_t events = 0
-    if channel.inbox.used_bytes > 0 or channel.received & (_bit(END) | _bit(CLOSE)):
+    if not channel.has_left and (channel.inbox.used_bytes > 0 or channel.received & (_bit(END) | _bit(CLOSE))):
         events = channel.interest & EPOLLIN
     if _wants_to_send(channel):
         if channel.received & _bit(CLOSE) or (channel.credit_bytes > 0 and _room_bytes(channel.multiplexer, BULK_OUT_BYTES) > 0):
@@ -244,6 +244,11 @@ cdef void channel_report_left(Channel *channel) noexcept:
     _owe(channel, LEFT)
 
 
+cdef void channel_release(Channel *channel) noexcept:
+    channel.has_left = False
+    _note(channel)
+
+
 cdef void multiplexer_sent(Multiplexer *multiplexer, Py_ssize_t sent_bytes) noexcept:
     cdef int number
     if sent_bytes == 0:
@@ -277,7 +282,7 @@ cdef ssize_t channel_receive(int fd, void *into, size_t len_bytes) noexcept:
     cdef Py_ssize_t got
     if channel == NULL:
         return fail_with(EBADF)
-    if channel.multiplexer.holds:
+    if channel.multiplexer.holds or channel.has_left:
         return fail_with(EAGAIN)
     if channel.inbox.used_bytes == 0:
         return 0 if channel_input_ended(fd) else fail_with(EAGAIN)
@@ -310,6 +315,7 @@ cdef ssize_t channel_send(int fd, const Span *pieces, int count) noexcept:
         return 0
     left_bytes = _room_bytes(multiplexer, OUT_BYTES if total_bytes <= SMALL_BYTES else BULK_OUT_BYTES)
     total_bytes = left_bytes = min(total_bytes, left_bytes, channel.credit_bytes, <Py_ssize_t> DATA_BYTES_MAX)
+    channel.sent_ms = multiplexer.now_ms
     channel.send_failed = total_bytes <= 0
     if channel.send_failed:
         _note(channel)
@@ -432,15 +438,17 @@ cdef void multiplexer_lose(Multiplexer *multiplexer) noexcept:
     cdef Channel *channel
     cdef int number
     multiplexer.lost = True
-    multiplexer.holds = False
     multiplexer.socket_fd = -1
     multiplexer.out_bytes = 0
     for number in range(multiplexer.numbers_end):
         channel = multiplexer.channels[number]
         if channel != NULL:
+            # No answer will come, and the router closes all its clients.
+            channel.has_left |= multiplexer.holds and channel.inbox.used_bytes > 0
             channel.received |= _bit(CLOSE)
             _note(channel)
             _settle(channel)
+    multiplexer.holds = False
     _wake(multiplexer)
 
 
@@ -501,40 +509,60 @@ cdef bint _is_allowed(const Channel *channel, int kind, Py_ssize_t value) noexce
     return kind == END or (kind == DATA and 0 < value <= min(channel.peer_credit_bytes, <Py_ssize_t> DATA_BYTES_MAX))
 
 
-cdef bint _apply_to_tunnel(Multiplexer *multiplexer, int kind, Channel *channel, uint32_t value, Effect *effect) noexcept:
-    """Applies a frame of version 2. Returns whether the peer may send it."""
-    cdef uint32_t age_ms = <uint32_t> multiplexer.now_ms - value  # at the node, it includes the offset
-    if kind == ASK and multiplexer.stamps:
-        multiplexer.asked_about_ms = multiplexer.now_ms - age_ms
-        effect[0] = ASKED
-        return True
-    if multiplexer.opens or not (kind == CLOCK or (multiplexer.holds and kind in (LEFT, ANSWER))):
-        return False
-
-    if kind == LEFT:
-        if channel != NULL:  # both sides may have closed it by now
-            channel.has_left = True
-        return True
-
-    # The quickest frame gives the offset. An answer begins anew, because the clocks may have drifted apart.
-    if kind == ANSWER or not multiplexer.is_stamped or <int32_t> (age_ms - multiplexer.offset_ms) < 0:
-        multiplexer.offset_ms = age_ms
-    multiplexer.stamp_ms = value
-    multiplexer.is_stamped = True
-    if kind == ANSWER:
-        multiplexer.holds = False
-        effect[0] = ANSWERED
-    return True
-
-
 # A frame is late if we looked for it in vain long after it was written. A frame that has waited for a busy node is not.
-cdef inline void _ask_if_late(Multiplexer *multiplexer) noexcept:
+cdef inline bint _is_late(const Multiplexer *multiplexer) noexcept:
     cdef uint32_t due_ms = multiplexer.stamp_ms + multiplexer.offset_ms
-    if multiplexer.is_stamped and not multiplexer.holds and <int32_t> (<uint32_t> multiplexer.silent_ms - due_ms) > LATE_MS:
+    return multiplexer.is_stamped and <int32_t> (<uint32_t> multiplexer.silent_ms - due_ms) > LATE_MS
+
+
+cdef void _ask(Multiplexer *multiplexer) noexcept:
+    if not multiplexer.holds:
         multiplexer.holds = True
         multiplexer.asked_about_ms = multiplexer.stamp_ms
-        multiplexer.owed = _bit(ASK)
-        _settle_tunnel(multiplexer)
+    multiplexer.asked_ms = multiplexer.now_ms
+    multiplexer.owed = _bit(ASK)
+    _settle_tunnel(multiplexer)
+
+
+# The quickest frame gives the offset.
+cdef void _note_clock(Multiplexer *multiplexer, uint32_t stamp_ms) noexcept:
+    cdef uint32_t offset_ms = <uint32_t> multiplexer.now_ms - stamp_ms
+    if not multiplexer.is_stamped or <int32_t> (offset_ms - multiplexer.offset_ms) < 0:
+        multiplexer.offset_ms = offset_ms
+    multiplexer.stamp_ms = stamp_ms
+    multiplexer.is_stamped = True
+
+
+cdef Effect _note_answer(Multiplexer *multiplexer, uint32_t stamp_ms) noexcept:
+    # The clocks may have drifted apart, but the answer was written after the question.
+    cdef uint32_t least_offset_ms = <uint32_t> multiplexer.asked_ms - stamp_ms
+    if <int32_t> (least_offset_ms - multiplexer.offset_ms) > 0:
+        multiplexer.offset_ms = least_offset_ms
+
+    multiplexer.offset_ms += LATE_MS  # so a network that has become slower causes only a few questions
+    _note_clock(multiplexer, stamp_ms)
+    if _is_late(multiplexer):  # another cut has caught the answer, and more clients may have left
+        _ask(multiplexer)
+        return NO_EFFECT
+    multiplexer.holds = False
+    return ANSWERED
+
+
+cdef bint _apply_to_tunnel(Multiplexer *multiplexer, int kind, Channel *channel, uint32_t value, Effect *effect) noexcept:
+    """Applies a frame of version 2. Returns whether the peer may send it."""
+    if kind == ASK and multiplexer.stamps:
+        multiplexer.asked_about_ms = multiplexer.now_ms - <uint32_t> (<uint32_t> multiplexer.now_ms - value)
+        effect[0] = ASKED
+    elif kind == CLOCK and not multiplexer.opens:
+        _note_clock(multiplexer, value)
+    elif kind == LEFT and multiplexer.holds:
+        if channel != NULL:  # both sides may have closed it by now
+            channel.has_left = True
+    elif kind == ANSWER and multiplexer.holds:
+        effect[0] = _note_answer(multiplexer, value)
+    else:
+        return False
+    return True
 
 
 cdef Py_ssize_t multiplexer_apply(Multiplexer *multiplexer, Span input, Effect *effect, Channel **found) except -2:
@@ -566,7 +594,8 @@ cdef Py_ssize_t multiplexer_apply(Multiplexer *multiplexer, Span input, Effect *
             return 0
         channel.peer_credit_bytes -= value
         if channel.fd >= 0:
-            _ask_if_late(multiplexer)
+            if not multiplexer.holds and _is_late(multiplexer):
+                _ask(multiplexer)
             _keep(channel, at + HEADER_BYTES, value)
             _note(channel)
             if not channel.interest & EPOLLIN:

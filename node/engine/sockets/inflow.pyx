@@ -410,11 +410,10 @@ cdef class Inflow(Outflow):
 
     def drop_given_up(self, Session session not None, str reason):
         """Closes a client whose input has come too late, without running that input, unless it has asked for no reply."""
-        if session.fd < 0:
+        if session.fd < 0 or session.closing or session in self._newcomers:  # a TLS handshake hides what follows it
             return
         try:
-            # In a halt, the running command may point into the session's input.
-            if not (progress.halted or session.closing or session in self._newcomers or wants_no_reply(session)):
+            if not wants_no_reply(session):
                 self._read_rest(session)
         except MemoryError as error:
             self._starve(session, error)

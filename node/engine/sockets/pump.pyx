@@ -386,6 +386,8 @@ cdef class Pump(Inflow):
         self._running = True
         self._readbuf += READ_BYTES
         try:
+            if self.tunnels.count:
+                self.tunnels.tick()
             _send_all(self)  # first, because nothing is sent to a client whose next command waits
             if serves:
                 count = self.poller.poll_events(events, EVENTS_PER_TURN)

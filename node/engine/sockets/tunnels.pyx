@@ -25,6 +25,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memmove
 from posix.unistd cimport close
 
+from node.engine.memory.checkpoints cimport progress
 from node.engine.memory.span cimport span_of
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport (
@@ -40,7 +41,7 @@ from node.engine.sockets.channels cimport (
     channel_at,
     channel_close,
     channel_events,
-    channel_input_ended,
+    channel_release,
     channel_report_left,
     first_ready,
     is_channel,
@@ -129,7 +130,6 @@ cdef class Tunnel:
 
     def close(self, str reason not None):
         """Sends what the socket takes at once, and closes it. Does nothing if it is closed."""
-        cdef bint held = self._multiplexer.holds
         if self._fd < 0:
             return
         self._flush()
@@ -137,9 +137,8 @@ cdef class Tunnel:
             tls_end(self._tls)
         close(self._fd)
         self._fd, self._tls, self._readable, self._blocked = -1, NULL, False, False
+        self._has_leavers |= self._multiplexer.holds
         multiplexer_lose(&self._multiplexer)
-        if held:  # the router closes all its clients
-            self._drop_late_input(True)
         self._pump.engine.python_calls += 1
         if self.on_close is not None:
             self.on_close(reason)
@@ -193,7 +192,7 @@ cdef class Tunnel:
         elif effect == ASKED:
             self._answer()
         elif effect == ANSWERED:
-            self._drop_late_input(False)
+            self._has_leavers = True
         elif effect == OPENED:
             try:
                 adopted = self.on_open(fd, channel.secure)
@@ -214,7 +213,7 @@ cdef class Tunnel:
         if self._cut_ms > 0 and self._cut_ms >= self._multiplexer.asked_about_ms:
             for number in range(self._multiplexer.numbers_end):
                 channel = self._multiplexer.channels[number]
-                if channel == NULL:
+                if channel == NULL or channel.sent_ms < self._multiplexer.asked_about_ms:  # what came in time stays
                     continue
                 session = _session_of(channel)
                 if channel.fd < 0 or channel.ended or (session is not None and self.has_left(session)):
@@ -222,22 +221,21 @@ cdef class Tunnel:
         multiplexer_answer(&self._multiplexer)
         return 0
 
-    cdef int _drop_late_input(self, bint of_all) except -1:
+    cdef int _drop_late_input(self) except -1:
         cdef Channel *channel
         cdef int number
         cdef list leavers = []
+        self._has_leavers = False
         for number in range(self._multiplexer.numbers_end):
             channel = self._multiplexer.channels[number]
-            if channel == NULL or not (channel.has_left or of_all):
-                continue
-            channel.has_left = False
-            was_in_time = channel.inbox.used_bytes == 0 and channel_input_ended(channel.fd)
-            if not was_in_time and _session_of(channel) is not None:
+            if channel != NULL and channel.has_left:
+                channel_release(channel)
                 leavers.append(_session_of(channel))
 
         for session in leavers:
-            self._pump.engine.python_calls += 1
-            self._pump.drop_given_up(session, "it has left while a cut held its requests")
+            if session is not None:
+                self._pump.engine.python_calls += 1
+                self._pump.drop_given_up(session, "it has left while a cut held its requests")
         return 0
 
     cdef int _flush(self) except -1:
@@ -321,6 +319,8 @@ cdef class Tunnels:
                     tunnel._readable = True
             if tunnel._readable:
                 tunnel._receive()
+            if tunnel._has_leavers and not progress.halted:  # the halted command may point into a session's input
+                tunnel._drop_late_input()
         for tunnel in self._all:
             newcomers = newcomers or first_ready(&tunnel._multiplexer.newcomers) != NULL
             first = NULL

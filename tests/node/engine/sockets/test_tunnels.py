@@ -255,6 +255,23 @@ def test_late_input_waits_for_the_answer_and_is_dropped_without_one(stack, clock
         assert available(node.sockets[0]) == b""
 
 
+def test_an_answer_that_another_cut_has_caught_is_asked_for_again(stack):
+    node, peer = end_with_peer(stack, opens=False)
+    peer.send(frame(CLOCK, 0, 5_000) + frame(OPEN) + frame(CLOCK) + data(b"late"))
+    settle(node)
+    assert available(peer) == frame(ACCEPT) + frame(ASK)
+
+    time.sleep(0.6)  # the second cut
+    node.pump.tick()
+    peer.send(frame(ANSWER, 0, 5_000))
+    settle(node)
+    assert (available(peer), available(node.sockets[0])) == (frame(ASK), None)
+
+    peer.send(frame(ANSWER, 0, 5_600))
+    settle(node)
+    assert (available(peer), available(node.sockets[0])) == (None, b"late")
+
+
 def test_input_that_has_only_waited_for_the_node_is_not_late(stack):
     node, peer = end_with_peer(stack, opens=False)
     peer.send(frame(CLOCK) + frame(OPEN))
@@ -267,17 +284,24 @@ def test_input_that_has_only_waited_for_the_node_is_not_late(stack):
 
 
 @pytest.mark.parametrize("is_cut", [False, True])
-def test_the_router_names_its_closed_clients_only_after_a_cut(stack, is_cut):
+def test_the_router_names_only_the_closed_clients_that_have_sent_into_a_cut(stack, is_cut):
     router, peer = end_with_peer(stack, opens=True)
-    for _ in range(3):
+    for _ in range(4):
         router.open()
-    peer.send(b"".join(frame(ACCEPT, number) for number in range(3)))
+    peer.send(b"".join(frame(ACCEPT, number) for number in range(4)))
     settle(router)
-    stamp = available(peer)[:8]
-    router.sockets[1].close()
-    router.sockets[2].shutdown(socket.SHUT_WR)
+    router.sockets[3].send(b"in time")
     settle(router)
     available(peer)
+
+    time.sleep(0.03)  # so that the next frame gets a new stamp
+    for sock in router.sockets[:3]:
+        sock.send(b"caught")
+    router.sockets[1].close()
+    for sock in router.sockets[2:]:
+        sock.shutdown(socket.SHUT_WR)
+    settle(router)
+    stamp = available(peer)[:8]
 
     if is_cut:
         router.tunnel.note_cut()
