@@ -397,6 +397,21 @@ async def test_after_a_cut_each_write_has_run_once_whatever_its_client_did(group
     assert {key: await admin(b"GET", key.encode()) for key in clients} == dict.fromkeys(clients, b"1")
 
 
+async def test_a_kept_write_does_not_overwrite_a_newer_one(group, monkeypatch):
+    monkeypatch.setattr(tunnels, "CHECK_S", 0.05)
+    quiet, newer = [await client_in_tunnel(group) for _ in range(2)]
+
+    (tunnel,) = group.endpoints._tunnels._open
+    with dropping_packets(other_end_of(tunnel.fd)):
+        await quiet.stream.send_all(b"CLIENT REPLY OFF\r\nSET record old\r\nSET kept yes\r\n")
+        await leave(quiet, resets=False)
+        await until(lambda: socket_retransmissions(tunnel.fd) >= LOST_RETRANSMISSIONS, "lost packets")
+        await newer.send(b"SET", b"record", b"new")
+
+    assert await newer.reply() == b"OK"
+    assert await newer(b"MGET", b"record", b"kept") == [b"new", b"yes"]
+
+
 @pytest.mark.extended
 @pytest.mark.known_failure("TCP delivers a write after its client has repeated it", match="^it ran 2 times")
 async def test_outside_a_tunnel_a_write_that_a_cut_has_caught_does_not_run_after_its_retry(group):

@@ -131,8 +131,11 @@ cdef class CarriedNode(Carried):
 
 
 def has_client_left(CarriedNode side not None):
-    """Whether the client of this pair has closed, even if some of its input is still unread."""
-    return side.other is None or side.other.input_ended or is_closed(side.other.fd)
+    """Whether the client of this pair has closed, even if some of its input is still unread.
+
+    Only its socket tells that, because a handover or a drain also ends the input of a client that still waits.
+    """
+    return side.other is None or is_closed(side.other.fd)
 
 
 def _drained(Carried session):

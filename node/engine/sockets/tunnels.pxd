@@ -20,6 +20,7 @@ cdef class Tunnel:
     cdef bint _blocked  # the socket is full, and is watched for room
     cdef int64_t _cut_ms  # when it last lost its packets
     cdef bint _has_leavers  # some channels have `has_left`
+    cdef bint _skips_turn  # this turn serves none of its channels
     cdef readonly int64_t received_bytes
     cdef public object has_left  # callable(session) -> whether the client behind this session has closed
     cdef public object on_open  # callable(fd, secure) -> whether the pump has adopted the channel

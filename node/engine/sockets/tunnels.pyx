@@ -64,6 +64,7 @@ from node.engine.sockets.tls cimport TLS_RECORD_BYTES, TlsStream, tls_end, tls_r
 
 cdef enum:
     IN_BYTES = 4 * FRAME_BYTES_MAX  # the most that a turn reads from one tunnel
+    CUT_END_MS = 500  # a cut may last so long after the last `note_cut`
 
 
 cdef inline uint64_t _tag_of(int fd) noexcept:
@@ -125,7 +126,7 @@ cdef class Tunnel:
         return fd
 
     def note_cut(self):
-        """Call it at the router, again and again, while the socket loses its packets. Set `has_left` first."""
+        """Call it at the router, several times in CUT_END_MS, while the socket loses its packets. Set `has_left` first."""
         self._cut_ms = _now_ms()
 
     def close(self, str reason not None):
@@ -210,13 +211,15 @@ cdef class Tunnel:
     cdef int _answer(self) except -1:
         cdef Channel *channel
         cdef int number
-        if self._cut_ms > 0 and self._cut_ms >= self._multiplexer.asked_about_ms:
+        cdef int64_t late_ms = self._multiplexer.asked_about_ms
+        if self._cut_ms > 0 and self._cut_ms >= late_ms:
             for number in range(self._multiplexer.numbers_end):
                 channel = self._multiplexer.channels[number]
-                if channel == NULL or channel.sent_ms < self._multiplexer.asked_about_ms:  # what came in time stays
+                # What was sent before or after the cut has come in time, even if a busy node asks much later.
+                if channel == NULL or not late_ms <= channel.sent_ms <= self._cut_ms + CUT_END_MS:
                     continue
                 session = _session_of(channel)
-                if channel.fd < 0 or channel.ended or (session is not None and self.has_left(session)):
+                if channel.fd < 0 or (session is not None and self.has_left(session)):
                     channel_report_left(channel)
         multiplexer_answer(&self._multiplexer)
         return 0
@@ -224,6 +227,7 @@ cdef class Tunnel:
     cdef int _drop_late_input(self) except -1:
         cdef Channel *channel
         cdef int number
+        cdef Session session
         cdef list leavers = []
         self._has_leavers = False
         for number in range(self._multiplexer.numbers_end):
@@ -236,6 +240,7 @@ cdef class Tunnel:
             if session is not None:
                 self._pump.engine.python_calls += 1
                 self._pump.drop_given_up(session, "it has left while a cut held its requests")
+                self._skips_turn |= session.in_ready  # the next turn runs what is kept, and newer writes must follow it
         return 0
 
     cdef int _flush(self) except -1:
@@ -319,9 +324,13 @@ cdef class Tunnels:
                     tunnel._readable = True
             if tunnel._readable:
                 tunnel._receive()
-            if tunnel._has_leavers and not progress.halted:  # the halted command may point into a session's input
+            # A halted command may point into a session's input, and a new hold hides that input.
+            if tunnel._has_leavers and not (progress.halted or tunnel._multiplexer.holds):
                 tunnel._drop_late_input()
         for tunnel in self._all:
+            if tunnel._skips_turn:
+                tunnel._skips_turn = False
+                continue
             newcomers = newcomers or first_ready(&tunnel._multiplexer.newcomers) != NULL
             first = NULL
             while count < end - 1:

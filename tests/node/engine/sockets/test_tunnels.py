@@ -37,6 +37,7 @@ class End(ExitStack):
         super().__init__()
         self.pump = ProxyPump(Engine(hash_key=b"k" * 16, clock_ms=1))
         self.relay, self.sockets, self.reasons, self.accepts = TcpRelay(self.pump), [], [], True
+        self.make_pair, self.clients = socket.socketpair, []
         self.callback(self.pump.close_all)
         sock.setblocking(False)
         if opens:
@@ -50,10 +51,12 @@ class End(ExitStack):
         self.tunnel.on_close = self.reasons.append
 
     def _carry(self, fd: int) -> bool:
-        outer, inner = socket.socketpair()
+        outer, inner = self.make_pair()
         outer.setblocking(False)
         self.sockets.append(self.enter_context(outer))
+        inner_fd = inner.fileno()
         self.relay.carry(inner, ChannelEnd(fd), "label")
+        self.clients += [each for each in self.pump.sessions.values() if each.fd == inner_fd]
         return True
 
     def open(self) -> None:
@@ -283,28 +286,42 @@ def test_input_that_has_only_waited_for_the_node_is_not_late(stack):
     assert (available(node.sockets[0]), available(peer)) == (b"waited", frame(ACCEPT))
 
 
+def tcp_pair() -> tuple[socket.socket, socket.socket]:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return socket.create_connection(listener.getsockname()), listener.accept()[0]
+
+
 @pytest.mark.parametrize("is_cut", [False, True])
 def test_the_router_names_only_the_closed_clients_that_have_sent_into_a_cut(stack, is_cut):
     router, peer = end_with_peer(stack, opens=True)
-    for _ in range(4):
+    router.make_pair = tcp_pair
+    for _ in range(6):
         router.open()
-    peer.send(b"".join(frame(ACCEPT, number) for number in range(4)))
+    peer.send(b"".join(frame(ACCEPT, number) for number in range(6)))
     settle(router)
-    router.sockets[3].send(b"in time")
+    waits, closes, half_closes, is_early, is_handed_over, is_late = router.sockets
+    is_early.send(b"in time")
     settle(router)
     available(peer)
 
     time.sleep(0.03)  # so that the next frame gets a new stamp
-    for sock in router.sockets[:3]:
+    for sock in (waits, closes, half_closes, is_handed_over):
         sock.send(b"caught")
-    router.sockets[1].close()
-    for sock in router.sockets[2:]:
+    closes.close()
+    for sock in (half_closes, is_early):
         sock.shutdown(socket.SHUT_WR)
     settle(router)
+    router.pump.end_input(router.clients[4])
     stamp = available(peer)[:8]
-
     if is_cut:
         router.tunnel.note_cut()
+
+    time.sleep(0.6)  # the cut is over, but a script keeps the node from asking
+    is_late.send(b"in time")
+    is_late.close()
+    settle(router)
+    available(peer)
+
     peer.send(bytes([ASK]) + stamp[1:])
     settle(router)
     answer = [each for each in frames_in(available(peer)) if each[0] != CLOCK]
