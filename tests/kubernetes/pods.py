@@ -68,10 +68,17 @@ def enter(namespace: str) -> None:
 
 
 def write_in_place(path: Path, text: str) -> None:
-    """Changes a file that is mounted somewhere, so that it is seen there."""
-    if not path.exists() or path.read_text() != text:
-        with path.open("w") as file:
-            file.write(text)
+    """Changes a file that is mounted somewhere, so that it is seen there.
+
+    Empty lines take the place of a longer text. Truncating would show a reader an empty file.
+    """
+    path.touch()
+    with path.open("r+") as file:
+        old = file.read()
+        padded = text.ljust(len(old), "\n")
+        if padded != old:
+            file.seek(0)
+            file.write(padded)
 
 
 class Machine:
