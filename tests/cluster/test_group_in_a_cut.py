@@ -1,6 +1,7 @@
 """A group's router is cut off from its nodes, while its clients still reach it."""
 
 import re
+import select
 import socket
 import time
 from contextlib import ExitStack
@@ -180,6 +181,40 @@ def test_a_write_does_not_arrive_after_its_client_has_timed_out_in_each_of_sever
             assert [writer.read(), writer.read()] == [count, b"OK"]
             assert patient.read() == count
             assert [patient("GET runs"), patient("GET record")] == [b"%d" % count, b"new"]
+
+
+def test_a_write_does_not_run_after_its_retry_while_the_tunnel_waits_for_a_caught_reply(tmp_path):
+    """The network is back, but the node's question about the cut is stuck behind that reply."""
+    with machines(2), ExitStack() as stack:
+        start_group(stack, tmp_path)
+        _, primary = primary_of(stack)
+        worker, patient, writer = clients = [client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(3)]
+        assert [each.read() for each in clients] == [b"PONG"] * 3
+        worker.send("BLPOP jobs 0")
+        wait_until(lambda: blocked_count(primary) == 1, "the worker to wait")
+
+        # TCP sends the reply again after about 7 and 14 s, and the PING after 9.5 s. The heal is at 8.5 s.
+        cut()
+        assert primary("RPUSH jobs first") == 1
+        time.sleep(6)
+        patient.send("PING")
+        retry = client_of(stack, ROUTER, ENDPOINT, "PING")
+        time.sleep(2.5)
+        heal()
+        assert retry.read() == b"PONG"
+        time.sleep(2)
+
+        writer.send("INCR runs", "SET record old")
+        if select.select([writer.socket], [], [], 0.5)[0]:
+            assert limits_retransmission_pauses()
+            assert [writer.read(), writer.read()] == [1, b"OK"]
+        else:
+            writer.socket.close()
+            assert retry("INCR runs") == 1
+        assert retry("SET record new") == b"OK"
+
+        assert [worker.read(), patient.read()] == [[b"jobs", b"first"], b"PONG"]
+        assert [patient("GET runs"), patient("GET record")] == [b"1", b"new"]
 
 
 def test_only_the_last_of_many_attempts_runs(tmp_path):

@@ -397,19 +397,39 @@ async def test_after_a_cut_each_write_has_run_once_whatever_its_client_did(group
     assert {key: await admin(b"GET", key.encode()) for key in clients} == dict.fromkeys(clients, b"1")
 
 
-async def test_a_kept_write_does_not_overwrite_a_newer_one(group, monkeypatch):
+@pytest.mark.parametrize(("leaver_count", "earlier_count"), [(0, 0), (70, 0), (0, 3000)])
+async def test_a_kept_write_does_not_overwrite_a_newer_one(group, monkeypatch, leaver_count, earlier_count):
+    """Other clients that have left, or earlier writes of its own, can keep it waiting for several turns."""
     monkeypatch.setattr(tunnels, "CHECK_S", 0.05)
-    quiet, newer = [await client_in_tunnel(group) for _ in range(2)]
+    *leavers, quiet, newer = [await client_in_tunnel(group) for _ in range(leaver_count + 2)]
 
     (tunnel,) = group.endpoints._tunnels._open
     with dropping_packets(other_end_of(tunnel.fd)):
-        await quiet.stream.send_all(b"CLIENT REPLY OFF\r\nSET record old\r\nSET kept yes\r\n")
+        for client in leavers:
+            await client.send(b"GET", b"record")
+            await leave(client, resets=False)
+        await quiet.stream.send_all(b"CLIENT REPLY OFF\r\n" + b"INCR earlier\r\n" * earlier_count)
+        await quiet.stream.send_all(b"SET record old\r\nSET kept yes\r\n")
         await leave(quiet, resets=False)
         await until(lambda: socket_retransmissions(tunnel.fd) >= LOST_RETRANSMISSIONS, "lost packets")
         await newer.send(b"SET", b"record", b"new")
 
     assert await newer.reply() == b"OK"
     assert await newer(b"MGET", b"record", b"kept") == [b"new", b"yes"]
+
+
+async def test_slow_kept_commands_do_not_stop_the_tunnel(group, monkeypatch):
+    monkeypatch.setattr(tunnels, "CHECK_S", 0.05)
+    quiet, other = [await client_in_tunnel(group) for _ in range(2)]
+    slow = encode_command("EVAL", "for _ = 1, 1e6 do end redis.call('INCR', KEYS[1])", 1, "runs")
+
+    (tunnel,) = group.endpoints._tunnels._open
+    with dropping_packets(other_end_of(tunnel.fd)):
+        await quiet.stream.send_all(b"CLIENT REPLY OFF\r\n" + slow * 2000)
+        await leave(quiet, resets=False)
+        await until(lambda: socket_retransmissions(tunnel.fd) >= LOST_RETRANSMISSIONS, "lost packets")
+
+    assert 0 < int(await other(b"GET", b"runs")) < 2000
 
 
 @pytest.mark.extended

@@ -20,7 +20,8 @@ cdef class Tunnel:
     cdef bint _blocked  # the socket is full, and is watched for room
     cdef int64_t _cut_ms  # when it last lost its packets
     cdef bint _has_leavers  # some channels have `has_left`
-    cdef bint _skips_turn  # this turn serves none of its channels
+    cdef list _kept  # the sessions of clients that have left, whose late input runs before any newer input
+    cdef int64_t _kept_until_ms
     cdef readonly int64_t received_bytes
     cdef public object has_left  # callable(session) -> whether the client behind this session has closed
     cdef public object on_open  # callable(fd, secure) -> whether the pump has adopted the channel
@@ -32,6 +33,7 @@ cdef class Tunnel:
     cdef int _act(self, Effect effect, Channel *channel) except -1
     cdef int _answer(self) except -1
     cdef int _drop_late_input(self) except -1
+    cdef int _awaits_kept(self) except -1
     cdef int _flush(self) except -1
 
 

@@ -64,7 +64,7 @@ from node.engine.sockets.tls cimport TLS_RECORD_BYTES, TlsStream, tls_end, tls_r
 
 cdef enum:
     IN_BYTES = 4 * FRAME_BYTES_MAX  # the most that a turn reads from one tunnel
-    CUT_END_MS = 500  # a cut may last so long after the last `note_cut`
+    KEPT_MS = 250  # how long the kept input of clients that have left may hold up the others
 
 
 cdef inline uint64_t _tag_of(int fd) noexcept:
@@ -88,6 +88,7 @@ cdef class Tunnel:
     def __cinit__(self, Outflow pump not None, bint opens):
         self._fd = -1
         self._pump = pump
+        self._kept = []
         self._in = <uint8_t *> malloc(IN_BYTES)
         if self._in == NULL:
             raise MemoryError("no memory for a tunnel")
@@ -126,7 +127,7 @@ cdef class Tunnel:
         return fd
 
     def note_cut(self):
-        """Call it at the router, several times in CUT_END_MS, while the socket loses its packets. Set `has_left` first."""
+        """Call it at the router, again and again, while the socket loses its packets. Set `has_left` first."""
         self._cut_ms = _now_ms()
 
     def close(self, str reason not None):
@@ -215,8 +216,8 @@ cdef class Tunnel:
         if self._cut_ms > 0 and self._cut_ms >= late_ms:
             for number in range(self._multiplexer.numbers_end):
                 channel = self._multiplexer.channels[number]
-                # What was sent before or after the cut has come in time, even if a busy node asks much later.
-                if channel == NULL or not late_ms <= channel.sent_ms <= self._cut_ms + CUT_END_MS:
+                # What was sent before the cut has come in time. What was sent after it has waited for this answer.
+                if channel == NULL or channel.sent_ms < late_ms:
                     continue
                 session = _session_of(channel)
                 if channel.fd < 0 or (session is not None and self.has_left(session)):
@@ -240,8 +241,19 @@ cdef class Tunnel:
             if session is not None:
                 self._pump.engine.python_calls += 1
                 self._pump.drop_given_up(session, "it has left while a cut held its requests")
-                self._skips_turn |= session.in_ready  # the next turn runs what is kept, and newer writes must follow it
+                self._kept.append(session)
+        self._kept_until_ms = self._multiplexer.now_ms + KEPT_MS
         return 0
+
+    cdef int _awaits_kept(self) except -1:
+        """Whether kept writes are still queued in the pump. They would overwrite the newer ones of other channels."""
+        cdef Session session
+        if self._multiplexer.now_ms < self._kept_until_ms:
+            for session in self._kept:
+                if session.fd >= 0 and session.in_ready:
+                    return True
+        self._kept.clear()
+        return False
 
     cdef int _flush(self) except -1:
         cdef Multiplexer *multiplexer = &self._multiplexer
@@ -328,8 +340,7 @@ cdef class Tunnels:
             if tunnel._has_leavers and not (progress.halted or tunnel._multiplexer.holds):
                 tunnel._drop_late_input()
         for tunnel in self._all:
-            if tunnel._skips_turn:
-                tunnel._skips_turn = False
+            if tunnel._kept and tunnel._awaits_kept():
                 continue
             newcomers = newcomers or first_ready(&tunnel._multiplexer.newcomers) != NULL
             first = NULL

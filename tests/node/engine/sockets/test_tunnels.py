@@ -292,7 +292,7 @@ def tcp_pair() -> tuple[socket.socket, socket.socket]:
 
 
 @pytest.mark.parametrize("is_cut", [False, True])
-def test_the_router_names_only_the_closed_clients_that_have_sent_into_a_cut(stack, is_cut):
+def test_the_router_names_only_the_closed_clients_that_have_sent_since_a_cut(stack, is_cut):
     router, peer = end_with_peer(stack, opens=True)
     router.make_pair = tcp_pair
     for _ in range(6):
@@ -316,8 +316,8 @@ def test_the_router_names_only_the_closed_clients_that_have_sent_into_a_cut(stac
     if is_cut:
         router.tunnel.note_cut()
 
-    time.sleep(0.6)  # the cut is over, but a script keeps the node from asking
-    is_late.send(b"in time")
+    time.sleep(0.6)  # the cut is over, but the node's question waits for a retransmission
+    is_late.send(b"held")
     is_late.close()
     settle(router)
     available(peer)
@@ -325,7 +325,7 @@ def test_the_router_names_only_the_closed_clients_that_have_sent_into_a_cut(stac
     peer.send(bytes([ASK]) + stamp[1:])
     settle(router)
     answer = [each for each in frames_in(available(peer)) if each[0] != CLOCK]
-    assert answer == [(LEFT, 1), (LEFT, 2)] * is_cut + [(ANSWER, 0)]
+    assert answer == [(LEFT, 1), (LEFT, 2), (LEFT, 5)] * is_cut + [(ANSWER, 0)]
 
 
 def test_a_node_of_version_1_gets_no_frame_of_version_2(stack):
