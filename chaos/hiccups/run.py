@@ -3,7 +3,7 @@
 import json
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Self
 
@@ -14,7 +14,7 @@ from chaos.hiccups.clients import Client
 from chaos.hiccups.clusters import MACHINES, PEER, Cluster, start_grapevine, start_peer
 from chaos.hiccups.trial import Rows, measure
 from chaos.hiccups.troubles import TROUBLES
-from chaos.hiccups.verdict import ROUTER_TIMEOUT_S, Habit, faults, raced_writes
+from chaos.hiccups.verdict import ROUTER_TIMEOUT_S, Habit, faults, without_known_faults
 from chaos.hosts import HUB, bridged, inside
 from chaos.launching import ServerFailed
 from chaos.lifecycle import machine
@@ -87,13 +87,13 @@ def judge(kind: str, clients: Sequence[Client], rows: Rows, result: Result) -> N
     trouble = TROUBLES[kind]
     is_long = (trouble.lasts_s or 0) > ROUTER_TIMEOUT_S
     ours = [(client, way, row) for client in clients for way, row in rows[client.name].items() if way != PEER]
+    raced_shards = len(MACHINES) if trouble.ends_on_timeout else 0
 
     reasons = []
     for client, way, row in ours:
-        where, judged = f"{kind}, {client.name}, {way}", row
-        if trouble.ends_on_timeout and (raced := raced_writes(row.harm, client.habit, len(MACHINES))):
-            result.reasons.append(f"{where}: known fault: {raced} writes were doubled at the timeout")
-            judged = replace(row, harm=replace(row.harm, doubled=0))
+        where = f"{kind}, {client.name}, {way}"
+        judged, known = without_known_faults(row, client.habit, raced_shards)
+        result.reasons += [f"{where}: known fault: {fault}" for fault in known]
 
         times_out = is_long and way == "proxy"
         found = faults(judged, rows[client.name][PEER], client.habit, trouble.severity, times_out=times_out)

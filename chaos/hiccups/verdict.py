@@ -1,6 +1,7 @@
 """Judges what a client of Grapevine saw, beside the same client of the peer. No I/O."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from enum import Enum, StrEnum, auto
 from typing import Final
 
@@ -47,12 +48,26 @@ def faults(ours: Row, peer: Row, habit: Habit, severity: Severity, *, times_out:
     return found
 
 
-def raced_writes(harm: Harm, habit: Habit, shard_count: int) -> int:
-    """The doubled writes that a known fault explains, if a cut ends on the client's timeout.
+def without_known_faults(row: Row, habit: Habit, raced_shards: int) -> tuple[Row, list[str]]:
+    """The row without the harm that known faults explain, and a few words for each of them.
 
-    The client has one write in flight for each shard, whose reply then races its close.
+    Args:
+        raced_shards: how many shards release a held write just as a client that retries gives up on it.
     """
-    return harm.doubled if habit is Habit.RETRIES and harm.doubled <= shard_count else 0
+    harm, known = row.harm, []
+
+    # A client has one write in flight for each shard.
+    if habit is Habit.RETRIES and 0 < harm.doubled <= max(raced_shards, len(row.caught_replies_s)):
+        cause = "at the timeout" if raced_shards else "because the cut caught their replies"
+        known.append(f"{harm.doubled} writes were doubled {cause}")
+        harm = replace(harm, doubled=0)
+
+    resent_s = max(row.caught_replies_s, default=0)
+    if AFTER_HEAL_S_MAX < (harm.after_heal_s or 0) <= resent_s + AFTER_HEAL_S_MAX:
+        known.append(f"TCP sent a caught reply {seconds(resent_s)} after the heal")
+        harm = replace(harm, after_heal_s=None)
+
+    return replace(row, harm=harm), known
 
 
 def _dropped(harm: Harm, habit: Habit, severity: Severity) -> Iterator[str]:

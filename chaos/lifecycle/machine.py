@@ -22,7 +22,7 @@ CLIENT_HOST: Final = "127.0.0.2"  # the model's clients connect from here, so th
 OWN_HOST: Final = "192.0.2.1"  # after `add_network`
 OTHER_HOST: Final = "192.0.2.2"  # a server takes a client from here for another machine's
 NAMESPACE_NAMES: Final = Path("/run/netns")
-TOOLS: Final = ("unshare", "setpriv", "ip", "tc", "iptables", "mount")
+TOOLS: Final = ("unshare", "setpriv", "ip", "ss", "tc", "iptables", "mount")
 
 
 class Unavailable(Exception):

@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos.hiccups.caught_replies import caught_replies
 from chaos.hosts import HUB, host, inside, set_firewall
 from chaos.kernels import limits_retransmission_pauses
 from client.resp import encode_command
+from client.topology import Address
 from tests.cluster.line_client import Connection
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, connect, holds, machines
@@ -186,23 +188,26 @@ def test_a_write_does_not_arrive_after_its_client_has_timed_out_in_each_of_sever
 def test_a_write_does_not_run_after_its_retry_while_the_tunnel_waits_for_a_caught_reply(tmp_path):
     """The network is back, but the node's question about the cut is stuck behind that reply."""
     with machines(2), ExitStack() as stack:
-        start_group(stack, tmp_path)
-        _, primary = primary_of(stack)
+        router = start_group(stack, tmp_path)
+        port, primary = primary_of(stack)
+        node = Address(host(NODES), port)
         worker, patient, writer = clients = [client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(3)]
         assert [each.read() for each in clients] == [b"PONG"] * 3
         worker.send("BLPOP jobs 0")
         wait_until(lambda: blocked_count(primary) == 1, "the worker to wait")
 
-        # TCP sends the reply again after about 7 and 14 s, and the PING after 9.5 s. The heal is at 8.5 s.
+        def resent_in_s():
+            return caught_replies([node], ROUTER, router.pid).get(node, 0)
+
         cut()
         assert primary("RPUSH jobs first") == 1
-        time.sleep(6)
+        wait_until(lambda: limits_retransmission_pauses() or resent_in_s() > 5, "TCP to double its pause")
         patient.send("PING")
         retry = client_of(stack, ROUTER, ENDPOINT, "PING")
-        time.sleep(2.5)
+        time.sleep(1.2)
         heal()
         assert retry.read() == b"PONG"
-        time.sleep(2)
+        time.sleep(1.5)  # the patient's request arrives, and the router's packets get through again
 
         writer.send("INCR runs", "SET record old")
         if select.select([writer.socket], [], [], 0.5)[0]:

@@ -4,6 +4,7 @@ Most kinds have a node connection of their own. Sleeps here are the lengths of c
 """
 
 import itertools
+import re
 import shutil
 import threading
 import time
@@ -13,7 +14,10 @@ from contextlib import ExitStack
 import pytest
 import redis
 
+from chaos.hiccups.caught_replies import caught_replies
 from chaos.hosts import HUB, host, inside
+from chaos.kernels import limits_retransmission_pauses
+from client.topology import Address
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, connect, holds, machines
 from tests.partitions.shard import cut
@@ -192,3 +196,32 @@ def test_no_client_fails_after_the_heal(tmp_path, record_property, name, lasts_s
         jobs = [*map(int, primary("LRANGE jobs 0 -1")), *(job for each in clients for job in each.jobs)]
         assert len(jobs) == len(set(jobs))
         assert len(produced) - len(jobs) <= sum("worker" in kind for kind, _, _ in failures)
+
+
+@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
+@pytest.mark.known_failure("a caught reply waits for TCP's retransmission", match="^the reply came")
+def test_a_reply_that_a_cut_has_caught_comes_soon_after_the_heal(tmp_path):
+    with machines(2), inside(HUB), ExitStack() as stack:
+        if limits_retransmission_pauses():
+            pytest.skip("this kernel retransmits every second")
+        node = Address(host(NODES), start(stack, tmp_path))
+        primary, worker = open_client(stack, NODES, node.port), open_client(stack)
+        router = open_client(stack, ROUTER, PORT + 2)
+        router_pid = int(re.search(rb"process_id:(\d+)", router("INFO server"))[1])
+
+        def resent_in_s():
+            return caught_replies([node], ROUTER, router_pid).get(node, 0)
+
+        worker.send("BRPOP jobs 0")
+        wait_until(lambda: b"blocked_clients:1" in primary("INFO clients"), "the worker waits")
+        with cut(ROUTER, [NODES], [ALL]):
+            primary("LPUSH jobs first")
+            wait_until(lambda: resent_in_s() > 2.5, "TCP has doubled its pause")
+            due_s = time.monotonic() + resent_in_s()
+        healed_s = time.monotonic()
+
+        assert worker.read_response() == [b"jobs", b"first"]
+        came_s = time.monotonic()
+        assert came_s <= due_s + NOTICED_S
+        assert not resent_in_s()
+        assert came_s <= healed_s + NOTICED_S, f"the reply came {came_s - healed_s:.1f} s after the heal"
