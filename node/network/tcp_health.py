@@ -28,7 +28,8 @@ _PROBE_OPTIONS: Final = (  # one probe a second while the connection is idle
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
 )
 _PROBES_MAX: Final = 127  # the most that Linux takes
-_TCP_INFO_HEAD_BYTES: Final = 4  # of struct tcp_info: state, congestion state, retransmissions, probes
+# Of struct tcp_info: retransmissions, probes, how often the pause has doubled, unacknowledged packets.
+_LOSSES: Final = struct.Struct("2xBBB19xI")
 _LAST_DATA_SENT: Final = struct.Struct("44xI")  # likewise
 
 
@@ -92,12 +93,16 @@ def tcp_retransmissions(session: Session) -> int:
 
 def socket_retransmissions(fd: int) -> int:
     """The same for an open socket's descriptor."""
-    retransmissions = probes = 0
+    retransmissions = probes = doublings = unacknowledged = 0
     with _borrowed(fd) as borrowed, IfSupported():
         if borrowed.family == socket.AF_UNIX:
             return 0
-        _, _, retransmissions, probes = borrowed.getsockopt(
-            socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_HEAD_BYTES
-        )
+        info = borrowed.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LOSSES.size)
+        retransmissions, probes, doublings, unacknowledged = _LOSSES.unpack(info)
+
+    # If the peer acknowledges part of a packet, the count restarts, but the rest waits for the long pause.
+    if unacknowledged:
+        retransmissions = max(retransmissions, doublings)
+
     # Packets that a local firewall drops count as probes. Ignore one probe: a full window also causes one.
     return max(retransmissions, probes - 1)

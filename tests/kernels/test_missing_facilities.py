@@ -19,7 +19,7 @@ CALL = re.compile(r"\b(?:SYS_|_libc\.)(\w+)")
 FILE = re.compile(r'"(/(?:proc|sys)/[^" ]+)"')
 # These are no facilities, or come with one that has a row.
 OTHER_NAMES = {
-    *("TCP_CLOSE", "TCP_CLOSE_WAIT", "TCP_INFO_HEAD_BYTES", "PR_SET_MM_MAP", "/proc/self"),
+    *("TCP_CLOSE", "TCP_CLOSE_WAIT", "PR_SET_MM_MAP", "/proc/self"),
     *("syscall", "prctl", "malloc", "sbrk", "futex", "gettid", "timer_settime", "timer_delete"),
 }
 

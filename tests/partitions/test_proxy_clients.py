@@ -225,3 +225,29 @@ def test_a_reply_that_a_cut_has_caught_comes_soon_after_the_heal(tmp_path):
         assert came_s <= due_s + NOTICED_S
         assert not resent_in_s()
         assert came_s <= healed_s + NOTICED_S, f"the reply came {came_s - healed_s:.1f} s after the heal"
+
+
+@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
+def test_a_caught_reply_does_not_hide_that_later_requests_are_stuck(tmp_path):
+    """The reply resets TCP's count of retransmissions, but not its long pause."""
+    with machines(2), inside(HUB), ExitStack() as stack:
+        port = start(stack, tmp_path)
+        first, second = open_client(stack), open_client(stack)
+        assert [first("INCR runs"), second("INCR runs")] == [1, 2]
+
+        to_node = f"INPUT -s {{peer}} -p tcp --dport {port}"
+        large_requests_and_connects = [
+            f"{to_node} -m length --length 1000: -j DROP",
+            f"{to_node} --syn -j DROP",
+        ]
+        with cut(NODES, [ROUTER], large_requests_and_connects):
+            with cut(ROUTER, [NODES], DATA):
+                first.send("INCR runs")
+                time.sleep(PACE_S)
+                second.send(f"APPEND log {'x' * 1000}")
+                time.sleep(4.5)
+            assert first.read_response() == 3
+        healed_s = time.monotonic()
+
+        assert second.read_response() == 1000
+        assert time.monotonic() - healed_s < 2 * NOTICED_S
