@@ -56,8 +56,9 @@ def without_known_faults(row: Row, habit: Habit, raced_shards: int) -> tuple[Row
     """
     harm, known = row.harm, []
 
-    # A client has one write in flight for each shard.
-    if habit is Habit.RETRIES and 0 < harm.doubled <= max(raced_shards, len(row.caught_replies_s)):
+    # A client has one write in flight for each shard. A reply that came between two cuts was in time.
+    late_replies = sum(resent_s > 0 for resent_s in row.caught_replies_s)
+    if habit is Habit.RETRIES and 0 < harm.doubled <= max(raced_shards, late_replies):
         cause = "at the timeout" if raced_shards else "because the cut caught their replies"
         known.append(f"{harm.doubled} writes were doubled {cause}")
         harm = replace(harm, doubled=0)

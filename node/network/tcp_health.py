@@ -28,8 +28,8 @@ _PROBE_OPTIONS: Final = (  # one probe a second while the connection is idle
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
 )
 _PROBES_MAX: Final = 127  # the most that Linux takes
-# Of struct tcp_info: retransmissions, probes, how often the pause has doubled, unacknowledged packets.
-_LOSSES: Final = struct.Struct("2xBBB19xI")
+# Of struct tcp_info: retransmissions, probes, how often the pause has doubled, resent packets under way.
+_LOSSES: Final = struct.Struct("2xBBB31xI")
 _LAST_DATA_SENT: Final = struct.Struct("44xI")  # likewise
 
 
@@ -76,13 +76,18 @@ def _borrowed(fd: int) -> Iterator[socket.socket]:
         sock.detach()
 
 
+def _tcp_info(sock: socket.socket, fields: struct.Struct) -> tuple[int, ...]:
+    """An emulator may return only the first bytes. The other fields then read as 0."""
+    info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, fields.size)
+    return fields.unpack(info.ljust(fields.size, b"\0"))
+
+
 def delivered_ago_ms(session: Session) -> int | None:
     """The time since TCP last sent or resent data to this peer. None if it still tries, or does not tell."""
     if session.closing or is_channel_fd(session.fd) or socket_retransmissions(session.fd):
         return None
     with _borrowed(session.fd) as borrowed, IfSupported():
-        info = borrowed.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LAST_DATA_SENT.size)
-        return int(_LAST_DATA_SENT.unpack(info)[0]) or None  # a sandbox may leave it at 0
+        return _tcp_info(borrowed, _LAST_DATA_SENT)[0] or None  # a sandbox may leave it at 0
     return None
 
 
@@ -93,15 +98,15 @@ def tcp_retransmissions(session: Session) -> int:
 
 def socket_retransmissions(fd: int) -> int:
     """The same for an open socket's descriptor."""
-    retransmissions = probes = doublings = unacknowledged = 0
+    retransmissions = probes = doublings = resent = 0
     with _borrowed(fd) as borrowed, IfSupported():
         if borrowed.family == socket.AF_UNIX:
             return 0
-        info = borrowed.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LOSSES.size)
-        retransmissions, probes, doublings, unacknowledged = _LOSSES.unpack(info)
+        retransmissions, probes, doublings, resent = _tcp_info(borrowed, _LOSSES)
 
     # If the peer acknowledges part of a packet, the count restarts, but the rest waits for the long pause.
-    if unacknowledged:
+    # A full window doubles the pause too, but resends nothing.
+    if resent:
         retransmissions = max(retransmissions, doublings)
 
     # Packets that a local firewall drops count as probes. Ignore one probe: a full window also causes one.

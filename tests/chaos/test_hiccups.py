@@ -87,9 +87,10 @@ def test_only_the_race_with_a_timeout_is_a_known_fault(kind, name, doubled, is_k
         ("shares", Harm(doubled=1), [3], False),
         ("retries", Harm(doubled=1), [3], True),
         ("retries", Harm(doubled=2), [3], False),
+        ("retries", Harm(doubled=1), [-8], False),
     ],
 )
-def test_a_caught_reply_explains_only_its_own_wait_and_write(name, harm, caught_s, is_known) -> None:
+def test_a_caught_reply_explains_only_one_write_and_the_wait_for_it(name, harm, caught_s, is_known) -> None:
     rows = {name: {"proxy": Row(harm, [], 0, caught_s), PEER: Row(Harm(), [], 0)}}
     result = Result()
     judge("flap", [each for each in CLIENTS if each.name == name], rows, result)

@@ -397,11 +397,17 @@ async def test_after_a_cut_each_write_has_run_once_whatever_its_client_did(group
     assert {key: await admin(b"GET", key.encode()) for key in clients} == dict.fromkeys(clients, b"1")
 
 
+@pytest.mark.parametrize("was_quiet", [False, True])
 @pytest.mark.parametrize(("leaver_count", "earlier_count"), [(0, 0), (70, 0), (0, 3000)])
-async def test_a_kept_write_does_not_overwrite_a_newer_one(group, monkeypatch, leaver_count, earlier_count):
+async def test_a_kept_write_does_not_overwrite_a_newer_one(
+    group, monkeypatch, leaver_count, earlier_count, was_quiet
+):
     """Other clients that have left, or earlier writes of its own, can keep it waiting for several turns."""
     monkeypatch.setattr(tunnels, "CHECK_S", 0.05)
     *leavers, quiet, newer = [await client_in_tunnel(group) for _ in range(leaver_count + 2)]
+    if was_quiet:
+        await quiet.stream.send_all(b"CLIENT REPLY OFF\r\nRPUSH quiet yes\r\n")
+        assert await newer(b"BLPOP", b"quiet", b"0") == [b"quiet", b"yes"]
 
     (tunnel,) = group.endpoints._tunnels._open
     with dropping_packets(other_end_of(tunnel.fd)):

@@ -413,8 +413,7 @@ cdef class Inflow(Outflow):
         if session.fd < 0 or session.closing or session in self._newcomers:  # a TLS handshake hides what follows it
             return
         try:
-            if not wants_no_reply(session):
-                self._read_rest(session)
+            self._read_rest(session)  # it may ask for that only now, and what is kept must be queued before newer input
         except MemoryError as error:
             self._starve(session, error)
             return
