@@ -62,9 +62,11 @@ def main():
     one = ConcurrentRateLimiter(limits, "one", limit=1)
     with one.acquire() as first, one.acquire(raise_on_failure=False) as second:
         assert (first, second) == (True, False)
+
+    # The limiters count by the wall clock, so a short period could end between two attempts.
     for limiter in (
-        BucketRateLimiter(limits, "b", limit=3, bucket=60_000),
-        WindowRateLimiter(limits, "w", limit=3),
+        BucketRateLimiter(limits, "b", limit=3, bucket=10**12),
+        WindowRateLimiter(limits, "w", limit=3, window=30),
     ):
         taken = []
         for _ in range(5):
