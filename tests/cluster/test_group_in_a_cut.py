@@ -9,11 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from chaos.hiccups.caught_replies import caught_replies
 from chaos.hosts import HUB, host, inside, set_firewall
 from chaos.kernels import limits_retransmission_pauses
 from client.resp import encode_command
-from client.topology import Address
 from tests.cluster.line_client import Connection
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, connect, holds, machines
@@ -187,38 +185,35 @@ def test_a_write_does_not_arrive_after_its_client_has_timed_out_in_each_of_sever
 
 def test_a_write_does_not_run_after_its_retry_while_the_tunnel_waits_for_a_caught_reply(tmp_path):
     """The network is back, but the node's question about the cut is stuck behind that reply."""
+    job = "j" * 1000
     with machines(2), ExitStack() as stack:
-        router = start_group(stack, tmp_path)
+        start_group(stack, tmp_path)
         port, primary = primary_of(stack)
-        node = Address(host(NODES), port)
         worker, patient, writer = clients = [client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(3)]
         assert [each.read() for each in clients] == [b"PONG"] * 3
         worker.send("BLPOP jobs 0")
         wait_until(lambda: blocked_count(primary) == 1, "the worker to wait")
 
-        def resent_in_s():
-            return caught_replies([node], ROUTER, router.pid).get(node, 0)
-
         cut()
-        assert primary("RPUSH jobs first") == 1
-        wait_until(lambda: limits_retransmission_pauses() or resent_in_s() > 5, "TCP to double its pause")
+        assert primary(f"RPUSH jobs {job}") == 1
         patient.send("PING")
         retry = client_of(stack, ROUTER, ENDPOINT, "PING")
-        time.sleep(1.2)
-        heal()
+        time.sleep(2)
+
+        # Only the large reply stays lost, as it would until its next retransmission.
+        set_firewall(ROUTER, [f"INPUT -p tcp --sport {port} -m length --length {len(job)}: -j DROP"])
+        set_firewall(NODES, [])
         assert retry.read() == b"PONG"
-        time.sleep(1.5)  # the patient's request arrives, and the router's packets get through again
+        wait_until(lambda: not undelivered_bytes(port), "the patient's request to arrive")
+        time.sleep(1)  # so the writer sends well after the cut
 
         writer.send("INCR runs", "SET record old")
-        if select.select([writer.socket], [], [], 0.5)[0]:
-            assert limits_retransmission_pauses()
-            assert [writer.read(), writer.read()] == [1, b"OK"]
-        else:
-            writer.socket.close()
-            assert retry("INCR runs") == 1
-        assert retry("SET record new") == b"OK"
+        assert not select.select([writer.socket], [], [], 0.5)[0], "the node does not hold the tunnel"
+        writer.socket.close()
+        assert [retry("INCR runs"), retry("SET record new")] == [1, b"OK"]
 
-        assert [worker.read(), patient.read()] == [[b"jobs", b"first"], b"PONG"]
+        heal()
+        assert [worker.read(), patient.read()] == [[b"jobs", job.encode()], b"PONG"]
         assert [patient("GET runs"), patient("GET record")] == [b"1", b"new"]
 
 
