@@ -14,7 +14,7 @@ from chaos.hiccups.clients import Client
 from chaos.hiccups.clusters import MACHINES, PEER, Cluster, start_grapevine, start_peer
 from chaos.hiccups.trial import Rows, measure
 from chaos.hiccups.troubles import TROUBLES
-from chaos.hiccups.verdict import ROUTER_TIMEOUT_S, Habit, faults, without_known_faults
+from chaos.hiccups.verdict import ROUTER_TIMEOUT_S, Habit, faults, without_known_faults, without_own_timeouts
 from chaos.hosts import HUB, bridged, inside
 from chaos.launching import ServerFailed
 from chaos.lifecycle import machine
@@ -94,6 +94,8 @@ def judge(kind: str, clients: Sequence[Client], rows: Rows, result: Result) -> N
         where = f"{kind}, {client.name}, {way}"
         judged, known = without_known_faults(row, client.habit, raced_shards)
         result.reasons += [f"{where}: known fault: {fault}" for fault in known]
+        if trouble.outlasts_retry and way == "proxy":
+            judged = without_own_timeouts(judged, client.habit, len(MACHINES))
 
         times_out = is_long and way == "proxy"
         found = faults(judged, rows[client.name][PEER], client.habit, trouble.severity, times_out=times_out)

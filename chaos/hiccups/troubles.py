@@ -47,6 +47,7 @@ class Trouble:
         machines: those that it strikes. A shard whose primary is on another one is healthy.
         settings: Grapevine's parameters meanwhile.
         ends_on_timeout: it releases the held writes just as the clients that retry give up on them.
+        outlasts_retry: no server runs until the first retry of such a client has timed out too.
     """
 
     title: str
@@ -56,6 +57,7 @@ class Trouble:
     machines: Sequence[int] = MACHINES
     settings: Mapping[str, str] = field(default_factory=dict)
     ends_on_timeout: bool = False
+    outlasts_retry: bool = False
 
     def strikes(self, address: Address) -> bool:
         return address.host in map(host, self.machines)
@@ -220,7 +222,7 @@ _SHORT: Final = {
     "pause-primary": Trouble("a primary pauses 1.2 s", partial(_paused, _primary), 1.2, machines=[VICTIM]),
     "pause-machine": Trouble("a machine pauses 3 s", partial(_paused, _machine), 3, machines=[VICTIM]),
     "pause-all": Trouble("all machines pause 2 s", partial(_paused, _all), 2),
-    "long-pause-all": Trouble("all machines pause 10 s", partial(_paused, _all), 10),
+    "long-pause-all": Trouble("all machines pause 10 s", partial(_paused, _all), 10, outlasts_retry=True),
     "steal-machine": Trouble(
         "a machine runs 100 ms in 400, for 6 s",
         partial(_starved, _machine, runs_ms=100, period_ms=400),

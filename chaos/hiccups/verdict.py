@@ -71,6 +71,16 @@ def without_known_faults(row: Row, habit: Habit, raced_shards: int) -> tuple[Row
     return replace(row, harm=harm), known
 
 
+def without_own_timeouts(row: Row, habit: Habit, shard_count: int) -> Row:
+    """The row without the timeouts of a client that gives up while no server runs, one for each shard.
+
+    A plain client of go-redis does so at Redis too. Its cluster client, which the peer has, tries again.
+    """
+    if habit is Habit.RETRIES and row.harm.timeouts <= shard_count:
+        return replace(row, harm=replace(row.harm, timeouts=0))
+    return row
+
+
 def _dropped(harm: Harm, habit: Habit, severity: Severity) -> Iterator[str]:
     # A client that has closed with a reply due may send the write again, so a lapsed lease drops it.
     may_drop = habit is Habit.LEAVES and severity is not Severity.STALL

@@ -99,6 +99,24 @@ def test_a_caught_reply_explains_only_one_write_and_the_wait_for_it(name, harm, 
     assert ("known fault" in reason, bool(result.worse)) == (is_known, not is_known)
 
 
+@pytest.mark.parametrize(
+    ("kind", "name", "harm", "is_worse"),
+    [
+        ("long-pause-all", "retries", Harm(timeouts=3), False),
+        ("long-pause-all", "retries", Harm(timeouts=4), True),
+        ("long-pause-all", "retries", Harm(errors=1), True),
+        ("long-pause-all", "once", Harm(timeouts=1), True),
+        ("pause-all", "retries", Harm(timeouts=1), True),
+    ],
+)
+def test_a_client_may_give_up_only_if_no_server_runs_for_two_timeouts(kind, name, harm, is_worse) -> None:
+    rows = {name: {"proxy": Row(harm, [], 0), PEER: Row(Harm(), [], 0)}}
+    result = Result()
+    judge(kind, [each for each in CLIENTS if each.name == name], rows, result)
+
+    assert bool(result.worse) == is_worse
+
+
 def test_the_ledger_compares_its_jobs_with_the_lists() -> None:
     ledger = Ledger(2)
     for job, at_s in {Job(0, 0): 1, Job(0, 1): 6, Job(0, 2): 9, Job(1, 0): 7, Job(1, 1): 10}.items():
