@@ -1,7 +1,7 @@
 """Finds the replies that a cut has caught between a node and the proxy, in the kernels' TCP state.
 
 Before Linux 6.15, such a reply waits for TCP's next retransmission, long after the heal. That is a known
-fault. A cut rarely catches a reply, so a run accepts the fault only where the kernels show one.
+fault. Not every cut catches a reply, so a run accepts the fault only where the kernels show one.
 """
 
 import re
