@@ -28,11 +28,6 @@ def host(number: int) -> str:
     return f"10.77.0.{number or 254}"
 
 
-def machine_of(address: str) -> int:
-    """The number of the host with this IP address."""
-    return HUB if address == host(HUB) else int(address.rpartition(".")[2])
-
-
 def ip(*words: str) -> None:
     subprocess.run(["ip", *words], check=True, capture_output=True, text=True, timeout=30)
 

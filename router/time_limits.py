@@ -50,6 +50,8 @@ REPLACED_MS: Final = 1_500  # a former primary that lives has redirected its wai
 THROTTLED_MS: Final = 10_000  # how long a node counts as throttling after its last notice
 IDLE_MS: Final = 30_000  # a node connection that no client uses or shares is closed after this time
 REDIAL_S: Final = 0.2  # between two connects to a machine that does not answer
+FETCH_EVERY_S: Final = 0.02  # between two questions for the replies of a connection that a cut has caught
+FETCH_AGAIN_S: Final = 0.5  # between two searches for such connections
 # A subscriber or a waiting worker cannot notice that its node connection is dead, so the router checks often.
 NODE_KEEPALIVE_S: Final = 15
 NODE_PROBES: Final = NODE_KEEPALIVE_S  # one a second, so that the deadline cannot pass long after a heal

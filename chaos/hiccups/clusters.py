@@ -10,7 +10,7 @@ from uuid import uuid4
 
 import trio
 
-from chaos.hosts import host, inside, machine_of
+from chaos.hosts import HUB, host, inside
 from chaos.launching import COMMAND_S, READY_S, ServerFailed, ServerProcess, run_command
 from chaos.peers import PeerOptions, form_peers, peer_command
 from chaos.scenarios.watch import POLL_INTERVAL_S, Timeouts, Way, wait_whole
@@ -53,11 +53,6 @@ class Cluster:
         """The primary on the machine that has the trouble."""
         return next(primary for primary in self.replica_of if primary.host == host(VICTIM))
 
-    @property
-    def proxy(self) -> ServerProcess | None:
-        """The router that the proxy's clients use. The peer has none."""
-        return self.processes.get(Address(host(PROXY_MACHINE), ROUTER_PORT))
-
     def home(self, address: Address) -> Path:
         """The directory of the process at this address."""
         return self._directory / f"{address.host}-{address.port}"
@@ -70,7 +65,7 @@ class Cluster:
 
     def start(self, address: Address) -> None:
         """Starts a process that was added before."""
-        with inside(machine_of(address.host)):
+        with inside(next(number for number in (HUB, *MACHINES) if host(number) == address.host)):
             log = self.home(address) / "log"
             # Linux shares the processors out by session, and the clients must not starve the servers.
             self.processes[address] = ServerProcess(

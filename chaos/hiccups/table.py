@@ -54,18 +54,11 @@ class Harm:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One kind of client, and its cluster.
-
-    Attributes:
-        failovers_s: they count from the start of the trouble.
-        caught_replies_s: for each node whose reply to the proxy a cut has caught, how long after the heal
-            TCP was to send it again.
-    """
+    """One kind of client, and its cluster. `failovers_s` count from the start of the trouble."""
 
     harm: Harm
     failovers_s: Sequence[float]
     full_syncs: int
-    caught_replies_s: Sequence[float] = ()
 
     def cells(self) -> list[object]:
         harm, failovers_s = self.harm, self.failovers_s

@@ -9,19 +9,16 @@ from typing import Final, TypeAlias
 
 import trio
 
-from chaos.hiccups.caught_replies import caught_replies
 from chaos.hiccups.clients import Client
-from chaos.hiccups.clusters import PROXY_MACHINE, Cluster, new_prefixes
+from chaos.hiccups.clusters import Cluster, new_prefixes
 from chaos.hiccups.ledger import Course, served_again_s
 from chaos.hiccups.producers import Leaver
 from chaos.hiccups.table import Row
 from chaos.hiccups.troubles import IMPATIENT_MS, Trouble
-from chaos.hiccups.verdict import Severity
 from chaos.launching import READY_S, ServerFailed
 from client.call import connect
 from client.connection import NoAnswer
 from client.inspection.cluster_view import ClusterView
-from client.topology import Address
 
 BEFORE_S: Final = (1.0, 1.4)  # varies, so that a trouble begins anywhere between two renewals of a lease
 AFTER_S: Final = 2.0  # an election that the end of a trouble sets off shows within this time
@@ -29,7 +26,6 @@ OUTAGE_S_MAX: Final = 45.0
 FOLLOW_S_MAX: Final = 6.0  # for clients to follow the last failover; longer than a library's timeout
 RECOVERY_S_MAX: Final = 15.0
 POLL_S: Final = 0.05
-SOCKETS_POLL_S: Final = 0.5
 
 Rows: TypeAlias = dict[str, dict[str, Row]]  # by the client's name, and then by its way
 
@@ -52,16 +48,6 @@ class _Trial:
         self._before = before
         self._failovers_s: list[float] = []
         self._replaced_s: dict[int, float] = {}
-        self._resent_s: dict[Address, float] = {}
-
-    async def watch_replies(self) -> None:
-        """Notes the replies to the proxy that a cut has caught, and when TCP sends them again."""
-        while proxy := self.cluster.proxy:
-            await trio.sleep(SOCKETS_POLL_S)
-            caught = await trio.to_thread.run_sync(
-                caught_replies, self.cluster.nodes, PROXY_MACHINE, proxy.pid
-            )
-            self._resent_s |= {node: trio.current_time() + wait_s for node, wait_s in caught.items()}
 
     async def watch_shard(self, shard: int) -> None:
         """Notes each change of its replica's role, which is a failover in either product."""
@@ -97,11 +83,9 @@ class _Trial:
     async def add_rows(self, rows: Rows, began_s: float, healed_s: float) -> None:
         full_syncs = await self._full_syncs()
         failovers_s = [at_s - began_s for at_s in self._failovers_s]
-        resent_s = [at_s - healed_s for at_s in self._resent_s.values()]
         for (client, way), load in self.loads.items():
-            caught_s = resent_s if self.cluster.ways[way].endpoint else []
             course = Course(began_s, healed_s, self._healthy(way), self._replaced_s, self._trouble.is_outage)
-            rows[client][way] = Row(await load.harm(course), failovers_s, full_syncs, caught_s)
+            rows[client][way] = Row(await load.harm(course), failovers_s, full_syncs)
 
     def _healthy(self, way: str) -> set[int]:
         proxy = self.cluster.ways[way].endpoint
@@ -160,8 +144,6 @@ async def measure(
     loads = [load for trial in trials for load in trial.loads.values()]
     async with trio.open_nursery() as watchers:
         for trial in trials:
-            if trouble.severity is Severity.LONG:
-                watchers.start_soon(trial.watch_replies)
             for shard in trial.primaries:
                 watchers.start_soon(trial.watch_shard, shard)
         async with trio.open_nursery() as running:

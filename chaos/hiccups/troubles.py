@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 import trio
 
-from chaos.hiccups.clusters import MACHINES, PROXY_MACHINE, VICTIM, Cluster, new_prefixes
+from chaos.hiccups.clusters import MACHINES, PROXY_MACHINE, ROUTER_PORT, VICTIM, Cluster, new_prefixes
 from chaos.hiccups.verdict import Severity
 from chaos.hosts import HUB, host, set_firewall
 from chaos.launching import ServerProcess
@@ -81,7 +81,9 @@ def _machine(cluster: Cluster) -> list[ServerProcess]:
 
 
 def _proxy(cluster: Cluster) -> list[ServerProcess]:
-    return [cluster.proxy] if cluster.proxy else []
+    """The peer has none."""
+    router = cluster.processes.get(Address(host(PROXY_MACHINE), ROUTER_PORT))
+    return [router] if router else []
 
 
 def _all(cluster: Cluster) -> list[ServerProcess]:

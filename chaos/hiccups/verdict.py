@@ -54,21 +54,11 @@ def without_known_faults(row: Row, habit: Habit, raced_shards: int) -> tuple[Row
     Args:
         raced_shards: how many shards release a held write just as a client that retries gives up on it.
     """
-    harm, known = row.harm, []
-
-    # A client has one write in flight for each shard. A reply that came between two cuts was in time.
-    late_replies = sum(resent_s > 0 for resent_s in row.caught_replies_s)
-    if habit is Habit.RETRIES and 0 < harm.doubled <= max(raced_shards, late_replies):
-        cause = "at the timeout" if raced_shards else "because the cut caught their replies"
-        known.append(f"{harm.doubled} writes were doubled {cause}")
-        harm = replace(harm, doubled=0)
-
-    resent_s = max(row.caught_replies_s, default=0)
-    if AFTER_HEAL_S_MAX < (harm.after_heal_s or 0) <= resent_s + AFTER_HEAL_S_MAX:
-        known.append(f"TCP sent a caught reply {seconds(resent_s)} after the heal")
-        harm = replace(harm, after_heal_s=None)
-
-    return replace(row, harm=harm), known
+    # A client has one write in flight for each shard.
+    if habit is Habit.RETRIES and 0 < row.harm.doubled <= raced_shards:
+        known = f"{row.harm.doubled} writes were doubled at the timeout"
+        return replace(row, harm=replace(row.harm, doubled=0)), [known]
+    return row, []
 
 
 def without_own_timeouts(row: Row, habit: Habit, shard_count: int) -> Row:

@@ -1,4 +1,4 @@
-"""Keeps a proxy's late writes from running after their clients have given up. No I/O.
+"""Keeps a proxy's late writes from running after their clients have given up.
 
 In a cut, a write waits in the network, or here for a lease. Its client times out, closes and sends it again.
 Only the router knows that, and it cannot take back what it has sent on a connection that others share.
@@ -8,6 +8,7 @@ first refusal. The router then sends again what clients still wait for. A needle
 
 A router can also *recall* a connection that waits for TCP's next retransmission, over a new one. It learns
 which requests have not arrived, and sends those again at once. A reset would leave their outcome unknown.
+In the same way it fetches the replies that have not arrived (router/proxy/caught_replies.py).
 
 A router's machine can vanish without closing anything, and each pop that it has left here would swallow a
 job. So when the bus stops hearing a router, the node refuses the pops on the connections that this router
@@ -16,22 +17,18 @@ job. So when the bus stops hearing a router, the node refuses the pops on the co
 
 from __future__ import annotations
 
-import hmac
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from node.engine.requests.routers import arm_fence, recall, send_no_lease_notice, withdraw_pops
+from node.engine.sockets.kept_replies import keep_replies, replies_from
+from node.network.tcp_health import tcp_retransmissions
 
 if TYPE_CHECKING:
     from gossip.topology import Topology
     from node.engine.requests.session import Session
 
 WORD_BYTES_MAX: Final = 64
-
-
-class _Owner(NamedTuple):
-    router_id: str
-    token: bytes  # any client can call itself a router, so a recall needs this secret
 
 
 class ProxyConnections:
@@ -43,19 +40,34 @@ class ProxyConnections:
 
     def __init__(self, sessions: Mapping[int, Session]) -> None:
         self._sessions = sessions
-        self.owners: dict[int, _Owner] = {}
+        self.owners: dict[int, str] = {}
         self._lenders: dict[int, str] = {}  # the same for the lent connections
+        # Any client can call itself a router. So it takes a secret to name another connection.
+        self._by_token: dict[bytes, int] = {}
         self._unheard: set[tuple[str, str, int]] = set()  # the id, status and incarnation of such routers
 
     def add(self, session: Session, router_id: bytes, token: bytes) -> None:
         """HELLO ROUTER SHARED."""
-        self.owners[session.id] = _Owner(router_id[:WORD_BYTES_MAX].decode("latin-1"), token[:WORD_BYTES_MAX])
+        self.owners[session.id] = router_id[:WORD_BYTES_MAX].decode("latin-1")
+        self._add_token(session, token)
 
-    def add_lent(self, session: Session, router_id: bytes) -> None:
-        """HELLO ROUTER LENT."""
+    def add_lent(self, session: Session, router_id: bytes, token: bytes | None = None) -> None:
+        """HELLO ROUTER LENT. A router of 0.11 sends no token."""
         if len(self._lenders) > 2 * len(self._sessions):
             self._lenders = {key: each for key, each in self._lenders.items() if key in self._sessions}
         self._lenders[session.id] = router_id[:WORD_BYTES_MAX].decode("latin-1")
+        if token is not None:
+            self._add_token(session, token)
+
+    def _add_token(self, session: Session, token: bytes) -> None:
+        if len(self._by_token) > 2 * len(self._sessions):
+            newest = {key: each for each, key in self._by_token.items() if key in self._sessions}
+            self._by_token = {each: key for key, each in newest.items()}
+        self._by_token[token[:WORD_BYTES_MAX]] = session.id
+        keep_replies(session)
+
+    def _session_with(self, token: bytes) -> Session | None:
+        return self._sessions.get(self._by_token.get(token, -1))
 
     def withdraw_unheard_pops(self, topology: Topology) -> None:
         """Call it with each new topology. It acts once when a router turns suspect, and once when dead."""
@@ -72,15 +84,23 @@ class ProxyConnections:
 
     def recall(self, token: bytes) -> int | None:
         """HELLO ROUTER RECALL. Returns the bytes that have arrived; None if that connection has ended."""
-        for session, owner in self._open():
-            if hmac.compare_digest(owner.token, token):
-                return recall(session)
-        return None
+        session = self._session_with(token)
+        return None if session is None else recall(session)
+
+    def caught_replies(self, token: bytes, offset_bytes: int) -> bytes | None:
+        """HELLO ROUTER CAUGHT. Returns what was sent from that offset on, as far as it is kept.
+
+        Returns None if TCP has nothing to resend on that connection, or the connection has ended.
+        """
+        session = self._session_with(token)
+        if session is None or not tcp_retransmissions(session):
+            return None
+        return replies_from(session, offset_bytes)
 
     def fence_unheard(self, topology: Topology) -> None:
         """Fences the connections of the routers that the bus does not hear."""
-        for session, owner in self._open():
-            router = topology.members.get(owner.router_id)
+        for session, router_id in self._open():
+            router = topology.members.get(router_id)
             if router is not None and router.status in ("suspect", "dead"):
                 arm_fence(session)
 
@@ -91,9 +111,9 @@ class ProxyConnections:
             if session.stalled:
                 send_no_lease_notice(session)
 
-    def _open(self) -> Iterator[tuple[Session, _Owner]]:
-        for session_id, owner in list(self.owners.items()):
+    def _open(self) -> Iterator[tuple[Session, str]]:
+        for session_id, router_id in list(self.owners.items()):
             if session_id in self._sessions:
-                yield self._sessions[session_id], owner
+                yield self._sessions[session_id], router_id
             else:
                 del self.owners[session_id]

@@ -100,7 +100,7 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         the kind and the text of a cached script (engine/scripts/shard_scripts.pyx), or null.
     OFFER flush-mark kind text
         a script that the node may lack. It replies with its own flush mark.
-    SHARED router-id token, RECALL token, LENT router-id
+    SHARED router-id token, RECALL token, LENT router-id [token], CAUGHT token offset
         see node/cluster/proxy_connections.py.
     """
     match words:
@@ -146,9 +146,11 @@ def _about_connection(session: Session, words: list[bytes]) -> Reply:
         case [b"SHARED", router_id, token] if isinstance(cluster, ClusterNode):
             cluster.shard_role.serving.proxies.add(session, router_id, token)
             return OK
-        case [b"LENT", router_id] if isinstance(cluster, ClusterNode):
-            cluster.shard_role.serving.proxies.add_lent(session, router_id)
+        case [b"LENT", router_id, *tokens] if isinstance(cluster, ClusterNode) and len(tokens) <= 1:
+            cluster.shard_role.serving.proxies.add_lent(session, router_id, *tokens)
             return OK
+        case [b"CAUGHT", token, offset] if isinstance(cluster, ClusterNode):
+            return cluster.shard_role.serving.proxies.caught_replies(token, integer(offset))
         case [b"RECALL", token] if isinstance(cluster, ClusterNode):
             return cluster.shard_role.serving.proxies.recall(token)
     raise CommandError(SYNTAX_ERROR)
@@ -238,6 +240,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
         greeting[b"recalls"] = 1  # and its SHARED and RECALL
         greeting[b"withdraws_pops"] = 1  # and its LENT
+        greeting[b"keeps_replies"] = 1  # and its CAUGHT, and a token in LENT
         greeting[b"fences_messages"] = 1  # so a message may follow a write that is not answered yet
         greeting[b"tracks_names"] = 1  # so a tracked connection may change its database
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark

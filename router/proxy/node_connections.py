@@ -6,7 +6,8 @@ A tracking client shares none. Without BCAST, it begins with one, and gets the o
 
 A shared connection is *stuck* if it loses its packets, or the bus does not hear its silent node. Requests
 then wait in the router. One that loses packets is replaced as soon as the node takes a new one, and the node
-tells which of its requests have not arrived (node/cluster/proxy_connections.py).
+tells which of its requests have not arrived (node/cluster/proxy_connections.py). So is one whose replies had
+to be fetched (caught_replies.py).
 """
 
 from __future__ import annotations
@@ -66,10 +67,10 @@ FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 FENCES_MESSAGES_FIELD: Final = b"$15\r\nfences_messages\r\n:1\r\n"
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
 WITHDRAWS_POPS_FIELD: Final = b"$14\r\nwithdraws_pops\r\n:1\r\n"
+KEEPS_REPLIES_FIELD: Final = b"$13\r\nkeeps_replies\r\n:1\r\n"
 TRACKS_NAMES_FIELD: Final = b"$12\r\ntracks_names\r\n:1\r\n"
 ID_FIELD: Final = re.compile(rb"\$2\r\nid\r\n:(\d+)\r\n")
-TOKEN_NOTE: Final = "token"  # in Session.notes: the secret with which a connection is recalled
-FENCES_MESSAGES_NOTE: Final = "fences messages"  # likewise: whether its node's HELLO has that field
+FENCES_MESSAGES_NOTE: Final = "fences messages"  # in Session.notes: whether its node's HELLO has that field
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
 Place: TypeAlias = tuple[Address, Literal["any", "replica", "bypass"]]
@@ -396,7 +397,8 @@ class NodeConnections:
             self._connect()
 
     def _needs(self, place: Place) -> bool:
-        return place in self._wanted() and (place not in self._shared or self._shared[place].is_stuck)
+        backend = self._shared.get(place)
+        return place in self._wanted() and (backend is None or backend.is_stuck or backend.is_ahead_of_socket)
 
     def _share(self, place: Place, backend: Backend) -> None:
         stuck = self._shared.get(place)
@@ -618,7 +620,11 @@ class NodeConnections:
 
     def _prepare_lent(self, backend: Backend, hello: bytes) -> None:
         if WITHDRAWS_POPS_FIELD in hello and (member := process_with(self.pool.engine).cluster) is not None:
-            backend.ask(encode_command("HELLO", "ROUTER", "LENT", member.id), lambda _: None)
+            words = ["HELLO", "ROUTER", "LENT", member.id]
+            if KEEPS_REPLIES_FIELD in hello:
+                backend.token = secrets.token_hex(16)
+                words.append(backend.token)
+            backend.ask(encode_command(*words), lambda _: None)
 
     def _prepare_shared(self, backend: Backend, hello: bytes) -> None:
         self._others.discard(backend)
@@ -629,9 +635,8 @@ class NodeConnections:
         self._let_messages_follow(backend)
 
         if RECALLS_FIELD in hello and (member := process_with(self.pool.engine).cluster) is not None:
-            token = secrets.token_hex(16)
-            backend.notes[TOKEN_NOTE] = token
-            backend.ask(encode_command("HELLO", "ROUTER", "SHARED", member.id, token), lambda _: None)
+            backend.token = secrets.token_hex(16)
+            backend.ask(encode_command("HELLO", "ROUTER", "SHARED", member.id, backend.token), lambda _: None)
 
     async def _dial_within_budget(self, address: Address, *, uses_reserve: bool) -> Dialed | None:
         """`_dial`, if that leaves the descriptors that gossip and votes need. Raises NotAccepted."""
@@ -779,19 +784,22 @@ class NodeConnections:
 
     def _find_stuck(self, now_ms: int) -> None:
         for place, backend in list(self._shared.items()):
+            if backend.closing:
+                continue
             is_silent = backend.owed and now_ms - backend.heard_ms >= STUCK_MS
-            if not is_silent or backend.closing:
-                continue
-            if place[0] in self._routes.unheard:
+            loses_packets = is_silent and tcp_retransmissions(backend) >= LOST_RETRANSMISSIONS
+            if loses_packets or (is_silent and place[0] in self._routes.unheard):
                 backend.mark_stuck()
-            if tcp_retransmissions(backend) < LOST_RETRANSMISSIONS:
-                continue
+            if loses_packets:
+                self.note_out_of_reach(place[0])
 
-            backend.mark_stuck()
-            self.note_out_of_reach(place[0])
             # A lane has others beside it, and a node tracks keys for each connection.
             is_replaceable = backend.lanes is None and not self.identity.owner
-            if is_replaceable and place not in self._dialing:
+            if (
+                (loses_packets or backend.is_ahead_of_socket)
+                and is_replaceable
+                and place not in self._dialing
+            ):
                 self._dialing[place] = now_ms
                 self._start(self._keep, place)
 
@@ -863,8 +871,8 @@ def _recall(stuck: Backend, successor: Backend) -> None:
         if reply.startswith(b":"):
             stuck.withdraw_after(int(reply[1:]))
 
-    if token := (stuck.notes or {}).get(TOKEN_NOTE):
-        successor.ask(encode_command("HELLO", "ROUTER", "RECALL", str(token)), withdraw)
+    if stuck.token:
+        successor.ask(encode_command("HELLO", "ROUTER", "RECALL", stuck.token), withdraw)
 
 
 async def _dial(address: Address, on_silence: Callable[[], None] | None) -> Dialed | None:

@@ -141,6 +141,7 @@ from router.proxy.all_primaries import AllPrimaries
 from router.proxy.audit import audited
 from router.proxy.batches import Batches
 from router.proxy.busy_nodes import BusyNodes
+from router.proxy.caught_replies import CaughtReplies
 from router.proxy.changing_databases import ChangingDatabases
 from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
@@ -224,6 +225,7 @@ class Proxy:
         self._topology: Topology | None = None
         self._databases = engine.database_layout, engine.changing_databases  # at the last decision
         self._relieved: frozenset[Address] = frozenset()  # see SlotOwners.relieved
+        self._unheard: frozenset[Address] = frozenset()  # likewise
         self._crossslot = CrossSlotErrors()
         self._needed = trio.Event()  # set when the first node connections are created
         self._start: Callable[..., None] = _not_running
@@ -238,7 +240,8 @@ class Proxy:
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
         member = process_with(engine).cluster
         assert member is not None
-        cuts = HealedCuts(self.states.clock, self._begin_task, timeout_ms)
+        self._caught = CaughtReplies(pump, self.states, self._begin_task)
+        cuts = HealedCuts(self.states.clock, self._begin_task, timeout_ms, self._caught.note_cut)
         self._busy = BusyNodes(member.service, self.states.clock, cuts)
         self._late_replies = LateReplies(pump, self._busy, timeout_ms)
         self._dedicated = DedicatedConnections(pump, self._retries)
@@ -387,6 +390,11 @@ class Proxy:
         self._relieved |= {member_address(each) for each in unharmed if each is not None}
         self._relieved = (self._relieved & routes.nodes).difference(routes.owners)
         self.states.apply_routes(replace(routes, relieved=self._relieved))
+
+        # A connection on which a worker waits is silent anyway, so only the bus shows its cut.
+        for address in routes.unheard - self._unheard if self.states.has_links else ():
+            self._caught.note_cut(str(address))
+        self._unheard = routes.unheard
 
     def apply_settings(self) -> None:
         """Takes the clients of a database that has changed its kind along. Call it after each decision."""

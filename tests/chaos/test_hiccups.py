@@ -78,28 +78,6 @@ def test_only_the_race_with_a_timeout_is_a_known_fault(kind, name, doubled, is_k
 
 
 @pytest.mark.parametrize(
-    ("name", "harm", "caught_s", "is_known"),
-    [
-        ("shares", Harm(after_heal_s=3.1), [3], True),
-        ("shares", Harm(after_heal_s=3.1), [], False),
-        ("shares", Harm(after_heal_s=3.1), [2], False),
-        ("shares", Harm(after_heal_s=3.1), [-8], False),
-        ("shares", Harm(doubled=1), [3], False),
-        ("retries", Harm(doubled=1), [3], True),
-        ("retries", Harm(doubled=2), [3], False),
-        ("retries", Harm(doubled=1), [-8], False),
-    ],
-)
-def test_a_caught_reply_explains_only_one_write_and_the_wait_for_it(name, harm, caught_s, is_known) -> None:
-    rows = {name: {"proxy": Row(harm, [], 0, caught_s), PEER: Row(Harm(), [], 0)}}
-    result = Result()
-    judge("flap", [each for each in CLIENTS if each.name == name], rows, result)
-
-    [reason] = result.reasons
-    assert ("known fault" in reason, bool(result.worse)) == (is_known, not is_known)
-
-
-@pytest.mark.parametrize(
     ("kind", "name", "harm", "is_worse"),
     [
         ("long-pause-all", "retries", Harm(timeouts=3), False),

@@ -6,27 +6,29 @@ Most kinds have a node connection of their own. Sleeps here are the lengths of c
 import itertools
 import re
 import shutil
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import pytest
 import redis
 
-from chaos.hiccups.caught_replies import caught_replies
 from chaos.hosts import HUB, host, inside
 from chaos.kernels import limits_retransmission_pauses
-from client.topology import Address
 from tests.cluster.local import grapevine, process
-from tests.cluster.namespaces import PORT, connect, holds, machines
+from tests.cluster.namespaces import PORT, holds, machines
 from tests.partitions.shard import cut
+from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.partitions, pytest.mark.failure_detection]
 
 NODES, ROUTER = 1, 2
 PROXY = 7100
+TLS_OFFSET = 10  # from a member's plain port
+PASSWORD = "s3cret"
 PACE_S = 0.05
 ROUTER_TIMEOUT_S = 10
 NOTICED_S = 1.0  # after a cut beyond that timeout, requests may fail until the router has noticed the heal
@@ -58,21 +60,36 @@ KINDS = {
 }
 
 
-def start(stack, directory):
+def secure_settings(authority, keys, number, port):
+    certificate, key = authority.vouch(f"member-{port}", address=host(number))
+    files = [f"tls-cert-file={certificate}", f"tls-key-file={key}", f"tls-ca-cert-file={authority.file}"]
+    links = [f"tls-port={port + TLS_OFFSET}", "tls-cluster=yes", "tls-replication=yes"]
+    return [*files, *links, f"gossip-key-file={keys}", f"requirepass={PASSWORD}", f"masterauth={PASSWORD}"]
+
+
+def start(stack, directory, *, is_secure=False):
     """One shard, whose nodes keep their majority in the cut. Returns the port of its primary."""
+    authority, password = Authority(directory, "ca"), PASSWORD if is_secure else None
+    keys = directory / "gossip.keys"
+    keys.touch(0o600)
+    keys.write_text("ab" * 32)
+
     members = [(NODES, PORT + at, ["node", "--cluster"]) for at in range(2)]
     members.append((ROUTER, PORT + 2, ["router", "--set", f"router-proxy-port={PROXY}"]))
     for number, port, words in members:
         words += ["--bind", host(number), "--port", str(port), "--dir", str(directory / str(port))]
         words += ["--join", f"{host(NODES)}:{PORT}", "--set", "protected-mode=no"]
+        for setting in secure_settings(authority, keys, number, port) if is_secure else ():
+            words += ["--set", setting]
         (directory / str(port)).mkdir()
         with inside(number):
             member = stack.enter_context(process(*words, log=directory / f"{port}.log"))
         stack.callback(member.kill)
 
-    first = connect(stack, host(NODES))
+    first = open_client(stack, NODES, PORT, password=password)
     wait_until(lambda: holds(first, "CLUSTER", "INFO", wanted="cluster_voters:3"), "three voters")
-    done = grapevine("scale", "--shards", "1", "--replicas", "1", "-u", f"redis://{host(NODES)}:{PORT}")
+    url = f"redis://{f':{PASSWORD}@' * is_secure}{host(NODES)}:{PORT}"
+    done = grapevine("scale", "--shards", "1", "--replicas", "1", "-u", url)
     assert done.returncode == 0, done.stderr
     return PORT if holds(first, "ROLE", wanted="master") else PORT + 1
 
@@ -88,8 +105,10 @@ class Connection(redis.Connection):
         return [self.read_response() for _ in lines][-1]
 
 
-def open_client(stack, number=ROUTER, port=PROXY, *, protocol=2):
-    connection = Connection(host=host(number), port=port, socket_timeout=40, protocol=protocol)
+def open_client(stack, number=ROUTER, port=PROXY, *, protocol=2, password=None):
+    connection = Connection(
+        host=host(number), port=port, socket_timeout=40, protocol=protocol, password=password
+    )
     stack.callback(connection.disconnect)
     return connection
 
@@ -198,33 +217,83 @@ def test_no_client_fails_after_the_heal(tmp_path, record_property, name, lasts_s
         assert len(produced) - len(jobs) <= sum("worker" in kind for kind, _, _ in failures)
 
 
-@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
-@pytest.mark.known_failure("a caught reply waits for TCP's retransmission", match="^the reply came")
-def test_a_reply_that_a_cut_has_caught_comes_soon_after_the_heal(tmp_path):
-    with machines(2), inside(HUB), ExitStack() as stack:
+# What a kind of client sends before a cut, what it sends into the cut, and the reply that the cut catches.
+CAUGHT = {
+    "plain": (["PING"], ["INCR plain"], 1),
+    "large": ([f"SET large {'x' * 20_000}"], ["GETDEL large"], b"x" * 20_000),
+    "transaction": (["PING"], ["MULTI", "INCR transaction", "EXEC"], [1]),
+    "watching": (["WATCH watching"], ["MULTI", "INCR watching", "EXEC"], [1]),
+    "tracking": (["CLIENT TRACKING ON", "GET cached"], ["INCR tracking"], 1),
+    "worker": (["LPUSH ready job"], ["BRPOP ready 1"], [b"ready", b"job"]),
+}
+
+
+def longest_pause_s(number):
+    """Until the latest retransmission that TCP has planned at this host."""
+    with inside(number):
+        listing = subprocess.run(["ss", "-tniHO"], check=True, capture_output=True, text=True, timeout=30)
+    stuck = [line for line in listing.stdout.splitlines() if "backoff:" in line]
+    figures = [dict(re.findall(r"(rto|lastsnd):(\d+)", line)) for line in stuck]
+    return max((int(each["rto"]) - int(each.get("lastsnd", 0)) for each in figures), default=0) / 1000
+
+
+@contextmanager
+def long_cut(rules):
+    """Drops what the router gets. It ends when TCP would stay silent for long, or after four seconds."""
+    with cut(ROUTER, [NODES], rules):
+        yield
         if limits_retransmission_pauses():
-            pytest.skip("this kernel retransmits every second")
-        node = Address(host(NODES), start(stack, tmp_path))
-        primary, worker = open_client(stack, NODES, node.port), open_client(stack)
-        router = open_client(stack, ROUTER, PORT + 2)
-        router_pid = int(re.search(rb"process_id:(\d+)", router("INFO server"))[1])
+            time.sleep(4)
+        else:
+            wait_until(lambda: longest_pause_s(NODES) > 2.5, "TCP has doubled its pause")
 
-        def resent_in_s():
-            return caught_replies([node], ROUTER, router_pid).get(node, 0)
 
+@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
+@pytest.mark.parametrize("is_secure", [False, True])
+@pytest.mark.parametrize("spares_the_bus", [False, True])
+def test_the_replies_that_a_cut_has_caught_come_soon_after_the_heal(tmp_path, spares_the_bus, is_secure):
+    login = {"password": PASSWORD} if is_secure else {}
+    ports = f"{PORT + TLS_OFFSET * is_secure}:{PORT + TLS_OFFSET * is_secure + 1}"
+    rule = f"INPUT -s {{peer}} -p tcp --sport {ports} -j DROP" if spares_the_bus else ALL
+    with machines(2), inside(HUB), ExitStack() as stack:
+        primary = open_client(stack, NODES, start(stack, tmp_path, is_secure=is_secure), **login)
+        clients = {kind: open_client(stack, protocol=3, **login) for kind in CAUGHT}
+        for kind in ("watching", "worker"):  # each finds an idle node connection later
+            clients[kind].send("BRPOP nothing 0.2")
+        assert [clients[kind].read_response() for kind in ("watching", "worker")] == [None, None]
+        for kind, (before, _, _) in CAUGHT.items():
+            clients[kind](*before)
+
+        with long_cut([rule]):
+            for kind, (_, lines, _) in CAUGHT.items():
+                clients[kind].send(*lines)
+        healed_s = time.monotonic()
+
+        for kind, (_, lines, reply) in CAUGHT.items():
+            assert [clients[kind].read_response() for _ in lines][-1] == reply, kind
+            assert time.monotonic() - healed_s < NOTICED_S, kind
+
+        # The connections stay in step while TCP delivers the same bytes, and afterwards.
+        for count in range(1, 100):
+            assert [client(f"INCR count-{kind}") for kind, client in clients.items()] == [count] * len(CAUGHT)
+            time.sleep(PACE_S)
+        assert {primary(f"GET {kind}") for kind in ("plain", "transaction", "watching", "tracking")} == {b"1"}
+
+
+@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
+def test_a_job_that_a_cut_has_caught_comes_soon_though_no_request_was_lost(tmp_path):
+    with machines(2), inside(HUB), ExitStack() as stack:
+        primary, worker = open_client(stack, NODES, start(stack, tmp_path)), open_client(stack)
         worker.send("BRPOP jobs 0")
         wait_until(lambda: b"blocked_clients:1" in primary("INFO clients"), "the worker waits")
-        with cut(ROUTER, [NODES], [ALL]):
-            primary("LPUSH jobs first")
-            wait_until(lambda: resent_in_s() > 2.5, "TCP has doubled its pause")
-            due_s = time.monotonic() + resent_in_s()
+
+        with long_cut([ALL]):
+            primary("LPUSH jobs first second")
         healed_s = time.monotonic()
 
         assert worker.read_response() == [b"jobs", b"first"]
-        came_s = time.monotonic()
-        assert came_s <= due_s + NOTICED_S
-        assert not resent_in_s()
-        assert came_s <= healed_s + NOTICED_S, f"the reply came {came_s - healed_s:.1f} s after the heal"
+        assert worker("BRPOP jobs 0") == [b"jobs", b"second"]  # behind the same pause
+        assert time.monotonic() - healed_s < NOTICED_S
 
 
 @pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")

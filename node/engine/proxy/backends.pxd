@@ -39,6 +39,8 @@ cdef class Backend(Session):
     cdef uint64_t next
     cdef int64_t written_bytes
     cdef int64_t answered_bytes  # the `end_bytes` of the last request that was answered
+    cdef Py_ssize_t fetched_bytes  # at the front of its input, buffered or still to come: `deliver_fetched` has delivered them
+    cdef public str token  # the secret by which other connections name this one to its node; empty: the node knows none
     cdef readonly bint is_stuck  # it counts as full until its node answers
     cdef bint was_full  # since the pool was last woken. Sending may have made room before the next reply arrives
     cdef readonly int64_t heard_ms  # the time of the last reply, or of the request that ended an idle period

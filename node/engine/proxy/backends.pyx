@@ -85,6 +85,7 @@ cdef class Backend(Session):
         self.pool = pool
         self.heard_ms = self.engine.monotonic_ms
         self.scripts = set()
+        self.token = ""
         self.authenticated = True  # it is no client that has yet to log in
 
     def resume(self):
@@ -197,9 +198,10 @@ cdef class Backend(Session):
 
     cdef Py_ssize_t process(self, const uint8_t *data, Py_ssize_t len_bytes, int command_budget) except -1:
         """Delivers the complete replies at the front of `data`, and returns the number of bytes consumed."""
-        cdef Py_ssize_t at = 0
+        cdef Py_ssize_t at = min(self.fetched_bytes, len_bytes)
         cdef Py_ssize_t size
         cdef int outcome
+        self.fetched_bytes -= at
         self.more = False
         try:
             while at < len_bytes and not self.closing:
@@ -227,6 +229,39 @@ cdef class Backend(Session):
             self.was_full = False
             self.pool.wake()
         return at
+
+    @property
+    def is_ahead_of_socket(self):
+        """Whether it has delivered replies that its socket has yet to bring."""
+        return self.fetched_bytes > self.inbuf.used_bytes - self.in_at
+
+    @property
+    def received_bytes(self):
+        """How much of its node's output it has, from its socket or fetched."""
+        return self.input_bytes + max(self.fetched_bytes - (self.inbuf.used_bytes - self.in_at), 0)
+
+    def deliver_fetched(self, int64_t offset_bytes, bytes fetched not None):
+        """Delivers the complete replies in a piece of its node's output that has come by another way.
+
+        Args:
+            offset_bytes: where the piece begins, at `received_bytes` or before.
+        """
+        cdef Py_ssize_t delivered_bytes = self.fetched_bytes
+        cdef bytes buffered, undelivered
+        if self.closing or not offset_bytes <= self.received_bytes < offset_bytes + len(fetched):
+            return
+
+        # The buffered input stays, and is skipped together with what the socket brings.
+        buffered = span_bytes(span_of(self.inbuf.data + self.in_at, self.inbuf.used_bytes - self.in_at)) if self.inbuf.used_bytes else b""
+        undelivered = buffered[delivered_bytes:] + fetched[self.received_bytes - offset_bytes:]
+
+        self.fetched_bytes = 0
+        frame_reset(&self.frame)
+        delivered_bytes += self.process(<const uint8_t *> PyBytes_AS_STRING(undelivered), len(undelivered), 0)
+        frame_reset(&self.frame)
+        self.fetched_bytes = delivered_bytes
+        if self.closing:
+            self.drop(self.close_reason or "")
 
     cdef int _on_reply(self, Span reply) except -1:
         cdef PendingRequest *pending

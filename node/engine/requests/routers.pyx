@@ -156,8 +156,7 @@ def send_flush_notices(sessions, dict owners not None, long long mark):
     for session in sessions:
         if not _may_be_shared(session) or session.tracking is not None:  # a router of 0.9 would pass it on to a tracking client
             continue
-        owner = owners.get(session.id)
-        router = session if owner is None else owner.router_id
+        router = owners.get(session.id, session)
         other = receivers.get(router)
         if other is None or other.active_ms <= session.active_ms:
             receivers[router] = session

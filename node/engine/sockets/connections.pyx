@@ -21,6 +21,7 @@ from node.engine.memory.span cimport int64_to_bytes
 from node.engine.requests.call cimport is_client
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.channels cimport Channel, channel_at, is_channel, socket_close, socket_send
+from node.engine.sockets.kept_replies cimport stop_keeping
 from node.engine.sockets.poller cimport EPOLLIN, LISTENER_TAG, Poller
 from node.engine.requests.pubsub cimport has_own_subscriptions
 from node.engine.requests.registry cimport FLAG_ADMIN
@@ -232,6 +233,7 @@ cdef class Connections:
         self.priority_clients.discard(session)
         self.overflow_sessions.pop(session, None)
         self.census.forget(session)
+        stop_keeping(session)
         session.tls = NULL
         session.fd = -1
         session.closing = True

@@ -27,6 +27,7 @@ from node.engine.structures.effects cimport NOBODY_READS, READER_FEEDS
 from node.engine.requests.engine cimport Engine
 from node.engine.sockets.census cimport session_bytes
 from node.engine.sockets.channels cimport channel_send, is_channel, socket_send
+from node.engine.sockets.kept_replies cimport keep_sent, kept_memory_bytes
 from node.engine.sockets.leaving cimport outlasts_close
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
 from node.engine.requests.replies cimport GATHERED
@@ -237,6 +238,7 @@ cdef class Outflow(Connections):
                 if not self._leaving.get(session):
                     return 0
                 sent = left  # it outlives its connection, and its replies are dropped
+            keep_sent(session, limit, sent)
             if session.pinned_bytes > 0:
                 session.advance(sent)
             else:
@@ -526,7 +528,7 @@ cdef class Outflow(Connections):
 
     cdef int64_t _memory_bytes(self) noexcept:
         cdef Engine engine = self.engine
-        cdef int64_t buffer_bytes = self.census.all_buffer_bytes + query_account.used_bytes
+        cdef int64_t buffer_bytes = self.census.all_buffer_bytes + query_account.used_bytes + kept_memory_bytes()
         return <int64_t> (engine.keyspace.held_bytes() + engine.effects.capacity_bytes) + buffer_bytes
 
     cdef int _limit_memory(self) except -1:

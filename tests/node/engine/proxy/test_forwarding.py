@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from itertools import pairwise
+from itertools import accumulate, pairwise
 
 import pytest
 
@@ -586,6 +586,40 @@ def test_a_recall_withdraws_the_pieces_of_which_no_byte_has_arrived(nodes, seed)
     for at, count in enumerate(counts):
         has_begun = sum(counts[:at]) * len(request) < received_bytes
         assert replies[at] == [b":1\r\n" if has_begun else UNSENT] * count
+
+
+@pytest.mark.parametrize("seed", seeds(200))
+def test_each_reply_comes_once_however_the_socket_and_fetches_share_the_bytes(nodes, seed):
+    rng, backend = random.Random(seed), nodes.backends[0]
+    shapes = (
+        b":1\r\n",
+        bulk(b"\r\n+OK\r\n" * 3),
+        b"*2\r\n*1\r\n$0\r\n\r\n_\r\n",
+        b"-ERR no\r\n",
+        bulk(b"x" * 90),
+    )
+    replies, got = rng.choices(shapes, k=20), []
+    backend.ask(encode_command("PING") * len(replies), got.append, len(replies))
+    output, ends = b"".join(replies), list(accumulate(map(len, replies)))
+
+    read_bytes = known_bytes = 0
+    while read_bytes < len(output):
+        if rng.random() < 0.4:
+            piece = output[read_bytes : read_bytes + rng.randint(1, 60)]
+            backend.feed(piece)
+            read_bytes += len(piece)
+            known_bytes = max(known_bytes, read_bytes)
+        else:  # the answer to an older question may begin earlier, and one behind a gap is of no use
+            offset_bytes = max(backend.received_bytes + rng.choice((-30, -1, 0, 0, 0, 1)), 0)
+            piece = output[offset_bytes : offset_bytes + rng.randint(0, 150)]
+            if offset_bytes <= backend.received_bytes:
+                whole = [end for end in ends if end <= offset_bytes + len(piece)]
+                known_bytes = max([known_bytes, *whole])
+            backend.deliver_fetched(offset_bytes, piece)
+
+        assert got == replies[: sum(end <= known_bytes for end in ends)]
+        assert (backend.received_bytes, backend.is_ahead_of_socket) == (known_bytes, known_bytes > read_bytes)
+    assert not backend.closing
 
 
 def test_a_stuck_connection_takes_no_request_until_its_node_answers(nodes):
