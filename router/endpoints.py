@@ -223,6 +223,10 @@ class PrimaryWatch:
                 self.outage_count += 1
 
 
+def _unheard(topology: Topology) -> set[str]:
+    return {each.id for each in topology.members.values() if each.status != "alive"}
+
+
 def _is_dead(node: PrimaryAddress, topology: Topology) -> bool:
     member = topology.members.get(node.member_id)
     return member is None or not member.usable
@@ -395,6 +399,7 @@ class Endpoints:
         while True:
             topology = await self._cluster.service.wait_changed(version)
             self._failure_count += bool(failed_shards(before, topology))
+            self._tunnels.note_unheard(_unheard(topology) - _unheard(before))
             version = topology.version
             before = topology
             primary = current_primary(topology)

@@ -5,13 +5,17 @@ A client is relayed over a connection of its own if the node has no tunnels or r
 
 After a cut, a tunnel can stay silent until its next retransmission, so new clients get another one. A slow
 node is no reason for that: it would serve the other one no sooner, and would run the two ways in any order.
+
+The clients that are in the silent tunnel must get their replies before they time out, or they would repeat
+writes that have run. So the router fetches what the cut has caught (node/engine/sockets/kept_replies.pyx).
 """
 
 from __future__ import annotations
 
 import logging
+import secrets
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -31,7 +35,7 @@ from node.network.member_connection import MemberConnection
 from node.network.member_tls import present_context
 from node.network.tcp_health import LOST_RETRANSMISSIONS, socket_retransmissions
 from router.relay_sockets import dial_eagerly
-from router.time_limits import TUNNEL_S
+from router.time_limits import FETCH_EVERY_S, REDIAL_S, TUNNEL_S
 
 if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
@@ -86,11 +90,19 @@ class _Attempt:
 
 
 class _NodeTunnel:
-    """One tunnel, and the clients that wait for a channel in it."""
+    """One tunnel, and the clients that wait for a channel in it.
 
-    def __init__(self, tunnel: Tunnel, fd: int, family: socket.AddressFamily, host: str) -> None:
+    Attributes:
+        token: the secret by which another connection names it to the node.
+        has_met_cut: packets may have been lost since its replies were last fetched.
+    """
+
+    def __init__(self, tunnel: Tunnel, fd: int, family: socket.AddressFamily, host: str, token: str) -> None:
         self.tunnel = tunnel
         self.fd = fd
+        self.token = token
+        self.has_met_cut = False
+        self.is_fetching = False
         self._family = family
         self._host = host
         self._requests: dict[int, _Request] = {}  # by the channel's descriptor
@@ -200,6 +212,12 @@ class NodeTunnels:
         for each in [each for each, node in self._open.items() if not needed(node)]:
             each.tunnel.close("no client needs this node")
 
+    def note_unheard(self, member_ids: Collection[str]) -> None:
+        """The bus has lost these members. It shows a cut even if a tunnel's clients only wait."""
+        for each, node in self._open.items():
+            if node.member_id in member_ids:
+                self._note_cut(each)
+
     def _first_choice(self, node: PrimaryAddress) -> _NodeTunnel | None:
         return next((each for each, its in self._open.items() if its == node and not each.is_silent), None)
 
@@ -251,14 +269,15 @@ class NodeTunnels:
 
         with trio.socket.from_stdlib_socket(connected) as sock, trio.fail_after(TUNNEL_S):
             tls = None if context is None else TlsStream(context, sock.fileno())
-            version = await _ask_for_tunnel(MemberConnection(sock, tls), attempt)
+            token = secrets.token_hex(16)
+            version = await _ask_for_tunnel(MemberConnection(sock, tls), attempt, token)
             fd = sock.fileno()
             discard_at_close(fd)  # its end closes all its clients, which then repeat their requests
             family = sock.family
             host = sock.getsockname()[0]
             tunnel = self._pump.tunnels.adopt(self._pump, sock.detach(), version, tls)
 
-        opened = _NodeTunnel(tunnel, fd, family, host)
+        opened = _NodeTunnel(tunnel, fd, family, host, token)
         self._open[opened] = node
         tunnel.on_close = partial(self._closed, opened)
         self._nursery.start_soon(self._watch, opened, node)
@@ -271,10 +290,28 @@ class NodeTunnels:
                 return
             if socket_retransmissions(opened.fd) >= LOST_RETRANSMISSIONS:
                 opened.tunnel.note_cut()
+                self._note_cut(opened)
                 if self._first_choice(node) in (None, opened):
                     self._on_silence(node)
             if not opened.tunnel.channel_count and self._first_choice(node) is not opened:
                 opened.tunnel.close("new clients use another")
+
+    def _note_cut(self, opened: _NodeTunnel) -> None:
+        opened.has_met_cut = True
+        if not opened.is_fetching:
+            opened.is_fetching = True
+            self._nursery.start_soon(self._fetch_after_cuts, opened, self._open[opened])
+
+    async def _fetch_after_cuts(self, opened: _NodeTunnel, node: PrimaryAddress) -> None:
+        with boundary("the fetch of a tunnel's replies"):
+            while opened.has_met_cut and opened in self._open:
+                try:
+                    await _fetch_caught(opened, node)
+                except OutOfReach:
+                    await trio.sleep(REDIAL_S)
+                except (OSError, ProtocolError, trio.TooSlowError) as error:  # TCP will still deliver them
+                    log.debug("cannot fetch replies from %s:%d: %r", node.host, node.port, error)
+        opened.is_fetching = False
 
     def _closed(self, opened: _NodeTunnel, reason: str) -> None:
         node = self._open.pop(opened)
@@ -282,13 +319,49 @@ class NodeTunnels:
         opened.refuse_all()
 
 
-async def _ask_for_tunnel(connection: MemberConnection, attempt: _Attempt) -> int:
-    """Returns the version that the node has agreed to. Raises: _Refused, OSError, ProtocolError."""
+async def _fetch_caught(opened: _NodeTunnel, node: PrimaryAddress) -> None:
+    """Asks the node for the tunnel's replies again and again, until it says that TCP has recovered there.
+
+    Raises:
+        OutOfReach: the cut goes on.
+        OSError, ProtocolError, trio.TooSlowError: the node does not answer.
+    """
+    context = present_context()
+    connected = await dial_eagerly(node.host, node.port_for(secure=context is not None), DIAL_S, lambda: None)
+    if connected is None:
+        raise OutOfReach
+    opened.has_met_cut = False
+
+    with trio.socket.from_stdlib_socket(connected) as sock:
+        tls = None if context is None else TlsStream(context, sock.fileno())
+        with MemberConnection(sock, tls) as connection, trio.fail_after(DIAL_S) as limit:
+            await _greet(connection)
+            while True:
+                offset_bytes = opened.tunnel.known_bytes
+                await connection.send(
+                    encode_command("GRAPEVINE", "TUNNEL-CAUGHT", opened.token, offset_bytes)
+                )
+                fetched = await _last_reply(connection, 1)
+                if not isinstance(fetched, bytes) or not opened.tunnel.channel_count:
+                    return
+
+                opened.tunnel.add_fetched(offset_bytes, fetched)
+                limit.deadline = trio.current_time() + DIAL_S
+                await trio.sleep(FETCH_EVERY_S)
+
+
+async def _greet(connection: MemberConnection, *commands: tuple[str, ...]) -> None:
+    """Logs in, and sends these. An error does no harm: AUTH fails without a password, others at 0.11."""
     login = present_login().words()
-    greeting = [*([login] if login else []), ("PING",)]  # without a password AUTH fails, and does no harm
+    greeting = [*([login] if login else []), *commands, ("PING",)]
     await connection.begin()
     await connection.send(b"".join(encode_command(*words) for words in greeting))
     await _last_reply(connection, len(greeting))
+
+
+async def _ask_for_tunnel(connection: MemberConnection, attempt: _Attempt, token: str) -> int:
+    """Returns the version that the node has agreed to. Raises: _Refused, OSError, ProtocolError."""
+    await _greet(connection, ("GRAPEVINE", "TUNNEL-TOKEN", token))
 
     for version in TUNNEL_VERSIONS:
         await connection.send(encode_command("GRAPEVINE", "TUNNEL", version))

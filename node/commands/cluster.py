@@ -42,7 +42,7 @@ from node.cluster.replies import (
 )
 from node.cluster.shard_role import ShardRole
 from node.command_table import CommandSpec, KeySpec, command
-from node.commands.arguments import integer, shown, timeout, wrong_subcommand
+from node.commands.arguments import SYNTAX_ERROR, integer, shown, timeout, wrong_subcommand
 from node.commands.audit import if_word, parameter_values
 from node.commands.cluster_migration import MIGRATION
 from node.commands.cluster_scan import CLUSTERSCAN
@@ -54,6 +54,7 @@ from node.context import node_of, process_of
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.databases import hides
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
+from node.network.client_ports import TOKEN_BYTES_MAX, TOKEN_NOTE
 from node.network.endpoints import member_for, topology_for
 from node.slot_databases import slot_size
 from node.slots.setslot import SLOT_HAS_KEYS
@@ -68,6 +69,7 @@ MEMBER_NOTE: Final = "member"  # in a session's notes while it runs a GRAPEVINE 
 SLOT_BY_SLOT: Final = frozenset({"setslot", "delslots", "delslotsrange", "countkeysinslot", "getkeysinslot"})
 PORT_MAX: Final = 65535
 FAILOVERS_LISTED: Final = 10
+_NO_TUNNEL: Final = "ERR a tunnel leads from a router to a node of its cluster, and this is not one"
 
 
 # -- the member that answers
@@ -105,6 +107,8 @@ def for_members(session: Session, args: list[bytes]) -> Reply:
     assert container is not None
     if args[1].lower() == b"tunnel":
         return _tunnel(session, args)
+    if args[1].lower() in (b"tunnel-token", b"tunnel-caught"):
+        return _about_tunnel(session, args)
     if args[1].lower() == b"act-as":
         return _act_as(session, args)
     if args[1].lower() == b"config":
@@ -137,7 +141,9 @@ def for_members(session: Session, args: list[bytes]) -> Reply:
 
 
 def _inner_secrets(words: Sequence[bytes]) -> Iterable[int]:
-    """The order of GRAPEVINE CLUSTER RECOVERY, or the values of secret parameters in GRAPEVINE CONFIG."""
+    """A tunnel's token, the order of CLUSTER RECOVERY, or the values of secret parameters in CONFIG."""
+    if [word.lower() for word in words[1:2]] in ([b"tunnel-token"], [b"tunnel-caught"]):
+        return range(2, len(words))
     if [word.lower() for word in words[1:3]] == [b"cluster", b"recovery"]:
         return range(4, len(words))
     if [word.lower() for word in words[1:3]] == [b"config", b"check-login"]:
@@ -183,7 +189,7 @@ def _tunnel(session: Session, args: list[bytes]) -> Reply:
     if len(args) != 3:
         raise CommandError("ERR wrong number of arguments for 'grapevine' command")
     if not isinstance(process_of(session).cluster, ClusterNode):
-        raise CommandError("ERR a tunnel leads from a router to a node of its cluster, and this is not one")
+        raise CommandError(_NO_TUNNEL)
     if not session.may_block:
         raise CommandError("ERR GRAPEVINE TUNNEL is not allowed in a transaction or a script")
     try:
@@ -191,6 +197,25 @@ def _tunnel(session: Session, args: list[bytes]) -> Reply:
     except ValueError as reason:
         raise CommandError(f"ERR {reason}") from None
     return OK
+
+
+def _about_tunnel(session: Session, args: list[bytes]) -> Reply:
+    """How a router gets the replies that a cut has caught in a tunnel (engine/sockets/kept_replies.pyx).
+
+    GRAPEVINE TUNNEL-TOKEN token
+        comes ahead of GRAPEVINE TUNNEL, on the same connection.
+    GRAPEVINE TUNNEL-CAUGHT token offset
+        comes on another one. See ClientPorts.caught_replies.
+    """
+    if not isinstance(process_of(session).cluster, ClusterNode):
+        raise CommandError(_NO_TUNNEL)
+    match args[1].lower(), args[2:]:
+        case b"tunnel-token", [token] if len(token) <= TOKEN_BYTES_MAX:
+            session.notes = {**(session.notes or {}), TOKEN_NOTE: token}
+            return OK
+        case b"tunnel-caught", [token, offset]:
+            return node_of(session).ports.caught_replies(token, integer(offset))
+    raise CommandError(SYNTAX_ERROR)
 
 
 def _node(session: Session, name: str) -> ClusterNode:

@@ -7,6 +7,7 @@ import socket
 import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from node.config.config import StartError
@@ -17,13 +18,14 @@ from node.engine.sockets.channels import is_channel_fd
 from node.engine.sockets.tls import TlsContext, TlsStream
 from node.network.listeners import listening
 from node.network.member_tls import member_contexts
-from node.network.tcp_health import probe_every_second, retransmit_every_second
+from node.network.tcp_health import probe_every_second, retransmit_every_second, socket_retransmissions
 from node.network.unix_socket import listening_at_path
 
 if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
+    from node.engine.sockets.tunnels import Tunnel
 
 log = logging.getLogger("grapevine.node")
 
@@ -31,6 +33,8 @@ _SECURE: Final = ("tls-port", "memcached-tls-port")
 TUNNEL_VERSIONS: Final = ("2", "1")  # of the frames in node/engine/sockets/channels.pyx, the newest first
 OTHER_VERSION: Final = "this node has tunnels of version"  # routers know the refusal by these words
 TUNNELS_MAX: Final = 64  # each has up to 1 MB of buffers
+TOKEN_BYTES_MAX: Final = 64
+TOKEN_NOTE: Final = "tunnel token"  # in Session.notes: the secret with which a router fetches caught replies
 
 
 class ClientPorts:
@@ -58,6 +62,7 @@ class ClientPorts:
         self._secure_port = 0
         self._secure_stack = ExitStack()
         self._others: list[tuple[Pump, socket.socket]] = []
+        self._tunnels: dict[bytes, tuple[Tunnel, int]] = {}  # by token, with their sockets
         self._tls: TlsContext | None = None
         self._members = member_contexts(config)
         self._bound = self._open = False
@@ -141,10 +146,32 @@ class ClientPorts:
         if self._pump.tunnels.count >= TUNNELS_MAX:  # others have asked in the same turn
             self._pump.close(session, f"this node has {TUNNELS_MAX} tunnels already")
             return
+
+        fd, token = session.fd, (session.notes or {}).get(TOKEN_NOTE)
         try:
-            self._pump.tunnels.take_over(self._pump, session).on_open = self._accept_channel
+            tunnel = self._pump.tunnels.take_over(self._pump, session)
         except MemoryError:
             self._pump.close(session, "no memory for a tunnel")
+            return
+        tunnel.on_open = self._accept_channel
+
+        if token is not None and token not in self._tunnels:
+            tunnel.keep_replies()
+            tunnel.on_close = partial(self._forget_tunnel, token)
+            self._tunnels[token] = tunnel, fd
+
+    def _forget_tunnel(self, token: bytes, _reason: str) -> None:
+        del self._tunnels[token]
+
+    def caught_replies(self, token: bytes, offset_bytes: int) -> bytes | None:
+        """What a tunnel has sent from that offset on, as far as it is kept.
+
+        Returns None if TCP has nothing to resend there, or the tunnel has ended.
+        """
+        if token not in self._tunnels:
+            return None
+        tunnel, fd = self._tunnels[token]
+        return tunnel.replies_from(offset_bytes) if socket_retransmissions(fd) else None
 
     def _accept_channel(self, fd: int, secure: bool) -> bool:
         listeners, port = (self._secure, self._secure_port) if secure else (self._plain, self.port)

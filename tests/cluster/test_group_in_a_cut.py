@@ -15,6 +15,7 @@ from client.resp import encode_command
 from tests.cluster.line_client import Connection
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, connect, holds, machines
+from tests.partitions.caught_replies import cut_replies
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.alone, pytest.mark.failure_detection]
@@ -181,6 +182,34 @@ def test_a_write_does_not_arrive_after_its_client_has_timed_out_in_each_of_sever
             assert [writer.read(), writer.read()] == [count, b"OK"]
             assert patient.read() == count
             assert [patient("GET runs"), patient("GET record")] == [b"%d" % count, b"new"]
+
+
+@pytest.mark.parametrize("has_request", [True, False], ids=["a-write", "only-a-job"])
+def test_the_replies_that_a_cut_has_caught_come_soon_after_the_heal(tmp_path, has_request):
+    """Otherwise their clients would time out, and repeat a write that has run, or lose a job."""
+    with machines(2), ExitStack() as stack:
+        start_group(stack, tmp_path)
+        _, primary = primary_of(stack)
+        worker, writer = clients = [client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(2)]
+        assert [each.read() for each in clients] == [b"PONG"] * 2
+        worker.send("BLPOP jobs 0")
+        wait_until(lambda: blocked_count(primary) == 1, "the worker to wait")
+
+        with cut_replies(NODES, ROUTER):
+            if has_request:
+                writer.send("INCR runs")
+                wait_until(lambda: primary("GET runs") == b"1", "the write to run")
+            assert primary(f"RPUSH jobs {'j' * 30_000}") == 1
+        healed_s = time.monotonic()
+
+        assert worker.read() == [b"jobs", b"j" * 30_000]
+        assert not has_request or writer.read() == 1
+        assert time.monotonic() - healed_s < 1
+
+        # The tunnel stays in step while TCP delivers the same bytes, and afterwards.
+        for count in range(1, 100):
+            assert [worker("INCR first"), writer("INCR second")] == [count, count]
+            time.sleep(0.05)
 
 
 def test_a_write_does_not_run_after_its_retry_while_the_tunnel_waits_for_a_caught_reply(tmp_path):

@@ -4,21 +4,19 @@ Most kinds have a node connection of their own. Sleeps here are the lengths of c
 """
 
 import itertools
-import re
 import shutil
-import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 import pytest
 import redis
 
 from chaos.hosts import HUB, host, inside
-from chaos.kernels import limits_retransmission_pauses
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, holds, machines
+from tests.partitions.caught_replies import cut_replies
 from tests.partitions.shard import cut
 from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
@@ -228,33 +226,13 @@ CAUGHT = {
 }
 
 
-def longest_pause_s(number):
-    """Until the latest retransmission that TCP has planned at this host."""
-    with inside(number):
-        listing = subprocess.run(["ss", "-tniHO"], check=True, capture_output=True, text=True, timeout=30)
-    stuck = [line for line in listing.stdout.splitlines() if "backoff:" in line]
-    figures = [dict(re.findall(r"(rto|lastsnd):(\d+)", line)) for line in stuck]
-    return max((int(each["rto"]) - int(each.get("lastsnd", 0)) for each in figures), default=0) / 1000
-
-
-@contextmanager
-def long_cut(rules):
-    """Drops what the router gets. It ends when TCP would stay silent for long, or after four seconds."""
-    with cut(ROUTER, [NODES], rules):
-        yield
-        if limits_retransmission_pauses():
-            time.sleep(4)
-        else:
-            wait_until(lambda: longest_pause_s(NODES) > 2.5, "TCP has doubled its pause")
-
-
 @pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
 @pytest.mark.parametrize("is_secure", [False, True])
 @pytest.mark.parametrize("spares_the_bus", [False, True])
 def test_the_replies_that_a_cut_has_caught_come_soon_after_the_heal(tmp_path, spares_the_bus, is_secure):
     login = {"password": PASSWORD} if is_secure else {}
     ports = f"{PORT + TLS_OFFSET * is_secure}:{PORT + TLS_OFFSET * is_secure + 1}"
-    rule = f"INPUT -s {{peer}} -p tcp --sport {ports} -j DROP" if spares_the_bus else ALL
+    match = f"-p tcp --sport {ports}" if spares_the_bus else ""
     with machines(2), inside(HUB), ExitStack() as stack:
         primary = open_client(stack, NODES, start(stack, tmp_path, is_secure=is_secure), **login)
         clients = {kind: open_client(stack, protocol=3, **login) for kind in CAUGHT}
@@ -264,7 +242,7 @@ def test_the_replies_that_a_cut_has_caught_come_soon_after_the_heal(tmp_path, sp
         for kind, (before, _, _) in CAUGHT.items():
             clients[kind](*before)
 
-        with long_cut([rule]):
+        with cut_replies(NODES, ROUTER, match):
             for kind, (_, lines, _) in CAUGHT.items():
                 clients[kind].send(*lines)
         healed_s = time.monotonic()
@@ -287,7 +265,7 @@ def test_a_job_that_a_cut_has_caught_comes_soon_though_no_request_was_lost(tmp_p
         worker.send("BRPOP jobs 0")
         wait_until(lambda: b"blocked_clients:1" in primary("INFO clients"), "the worker waits")
 
-        with long_cut([ALL]):
+        with cut_replies(NODES, ROUTER):
             primary("LPUSH jobs first second")
         healed_s = time.monotonic()
 

@@ -1,9 +1,9 @@
-"""Keeps a copy of the replies that are on their way to a proxy, which fetches them if a cut catches them.
+"""Keeps a copy of the replies that are on their way to a router, which fetches them if a cut catches them.
 
 The kernel has these bytes too, but no call returns them or makes it resend them. router/proxy/caught_replies.py has the reasons.
 
-The copy of a connection ends at its `output_bytes`. When its buffer is full, the kernel is asked how much the proxy's machine has yet
-to acknowledge, and the rest goes. Beyond the limits below nothing is kept, and the proxy waits for TCP.
+A proxy's connection has a copy, and so has a tunnel. When its buffer is full, the kernel is asked how much the router's machine has yet
+to acknowledge, and the rest goes. Beyond the limits below nothing is kept, and the router waits for TCP.
 """
 
 from libc.stdint cimport int64_t, uint8_t
@@ -18,7 +18,7 @@ from node.engine.sockets.tls cimport TLS_RECORD_BYTES
 
 cdef enum:
     _SEND_BYTES_MAX = 64 * 1024  # copying a larger send would slow down the reads of large values
-    _MEMORY_BYTES_MAX = 2 * 1024 * 1024  # for all connections
+    _MEMORY_BYTES_MAX = 2 * 1024 * 1024  # for all copies
     BUFFER_BYTES_MIN = 512
     BUFFER_BYTES_MAX = 256 * 1024
     SWEEP_EVERY_MS = 1000  # a sweep costs a system call for each buffer
@@ -26,40 +26,60 @@ cdef enum:
 SEND_BYTES_MAX = _SEND_BYTES_MAX
 MEMORY_BYTES_MAX = _MEMORY_BYTES_MAX
 
-cdef dict _kept = {}  # session -> _Kept
-cdef set _with_buffer = set()  # the _Kept that hold memory
+cdef dict _kept = {}  # session -> KeptReplies
+cdef set _with_buffer = set()  # the KeptReplies that hold memory
 cdef Py_ssize_t _memory_bytes = 0
 cdef int64_t _next_sweep_ms = 0
 
 
-cdef class _Kept:
-    cdef int fd
-    cdef Buf buffer  # owned
-    cdef Py_ssize_t record_bytes  # no TLS record so far was larger; 0 without TLS
+cdef class KeptReplies:
+    """The copy for one TCP socket, on which `sent_bytes` were sent before."""
+
+    def __cinit__(self, int fd, bint has_tls, int64_t sent_bytes):
+        self.fd = fd
+        self.record_bytes = 1 if has_tls else 0
+        self.end_bytes = sent_bytes
+
+    cdef int add(self, const Span *pieces, int count, Py_ssize_t sent_bytes, int64_t now_ms) except -1:
+        cdef int index
+        self.end_bytes += sent_bytes
+        if self.record_bytes:
+            self.record_bytes = max(self.record_bytes, min(sent_bytes, <Py_ssize_t> TLS_RECORD_BYTES))
+
+        if sent_bytes <= _SEND_BYTES_MAX and _make_room(self, sent_bytes, now_ms):
+            for index in range(count):
+                buf_append_span(&self.buffer, pieces[index])
+                sent_bytes -= pieces[index].len_bytes
+        if sent_bytes:  # it begins anew behind the gap
+            self.buffer.used_bytes = 0
+        return 0
+
+    cdef bytes fetch(self, int64_t offset_bytes):
+        """What was sent from that offset on; empty if that is not kept. The router has all before it, so that goes."""
+        if not self.end_bytes - self.buffer.used_bytes <= offset_bytes <= self.end_bytes:
+            return b""
+        buf_drop_front(&self.buffer, self.buffer.used_bytes - (self.end_bytes - offset_bytes))
+        return span_bytes(span_of(self.buffer.data, self.buffer.used_bytes)) if self.buffer.used_bytes else b""
+
+    cdef int release(self) except -1:
+        return _resize(self, 0)
 
 
 def keep_replies(Session session not None):
     """Begins to keep what is sent on this connection, if it is one of TCP."""
     cdef tcp_info info
-    cdef _Kept kept
     if session not in _kept and read_tcp_info(session.fd, &info):
-        kept = _kept[session] = _Kept()
-        kept.fd = session.fd
-        kept.record_bytes = 0 if session.tls == NULL else 1
+        _kept[session] = KeptReplies(session.fd, session.tls != NULL, session.output_bytes)
 
 
 def replies_from(Session session not None, int64_t offset_bytes):
-    """What was sent on this connection from that offset on. Empty if that is not kept."""
-    cdef _Kept kept = _kept.get(session)
-    cdef int64_t missing_bytes
-    if kept is None or not session.output_bytes - kept.buffer.used_bytes <= offset_bytes < session.output_bytes:
-        return b""
-    missing_bytes = session.output_bytes - offset_bytes
-    return span_bytes(span_of(kept.buffer.data + kept.buffer.used_bytes - missing_bytes, missing_bytes))
+    """KeptReplies.fetch for this connection."""
+    cdef KeptReplies kept = _kept.get(session)
+    return b"" if kept is None else kept.fetch(offset_bytes)
 
 
 def memory_bytes():
-    """The memory that the copies of all connections take."""
+    """The memory that all copies take."""
     return _memory_bytes
 
 
@@ -69,34 +89,19 @@ cdef Py_ssize_t kept_memory_bytes() noexcept:
 
 cdef int keep_sent(Session session, Py_ssize_t limit_bytes, Py_ssize_t sent_bytes) except -1:
     cdef Span pieces[GATHERED]
-    cdef int index
-    cdef _Kept kept = _kept.get(session) if _kept else None
+    cdef KeptReplies kept = _kept.get(session) if _kept else None
     if kept is None:
         return 0
-
-    if kept.record_bytes:
-        kept.record_bytes = max(kept.record_bytes, min(sent_bytes, <Py_ssize_t> TLS_RECORD_BYTES))
-    if sent_bytes > _SEND_BYTES_MAX or not _make_room(kept, sent_bytes, session.engine.monotonic_ms):
-        kept.buffer.used_bytes = 0
-        return 0
-
-    for index in range(session.gather(limit_bytes, sent_bytes, pieces, GATHERED)):
-        buf_append_span(&kept.buffer, pieces[index])
-        sent_bytes -= pieces[index].len_bytes
-    if sent_bytes:  # the output of a broken connection was dropped, in more pieces than a send has
-        kept.buffer.used_bytes = 0
-    return 0
+    return kept.add(pieces, session.gather(limit_bytes, sent_bytes, pieces, GATHERED), sent_bytes, session.engine.monotonic_ms)
 
 
 cdef int stop_keeping(Session session) except -1:
-    cdef _Kept kept = _kept.pop(session, None) if _kept else None
-    if kept is not None:
-        _resize(kept, 0)
-    return 0
+    cdef KeptReplies kept = _kept.pop(session, None) if _kept else None
+    return 0 if kept is None else kept.release()
 
 
-# Drops what the proxy can read by itself. `newer_bytes` were sent behind the copy.
-cdef void _drop_delivered(_Kept kept, Py_ssize_t newer_bytes) noexcept:
+# Drops what the router can read by itself. `newer_bytes` were sent behind the copy.
+cdef void _drop_delivered(KeptReplies kept, Py_ssize_t newer_bytes) noexcept:
     cdef Py_ssize_t needed_bytes = queued_bytes(kept.fd, TIOCOUTQ) - newer_bytes
     if needed_bytes > 0:
         needed_bytes += kept.record_bytes  # the part of a record that has arrived is of no use yet
@@ -104,7 +109,7 @@ cdef void _drop_delivered(_Kept kept, Py_ssize_t newer_bytes) noexcept:
 
 
 # Returns whether the buffer has room for the bytes that were just sent.
-cdef bint _make_room(_Kept kept, Py_ssize_t sent_bytes, int64_t now_ms) except -1:
+cdef bint _make_room(KeptReplies kept, Py_ssize_t sent_bytes, int64_t now_ms) except -1:
     cdef Py_ssize_t wanted_bytes
     if kept.buffer.used_bytes + sent_bytes <= kept.buffer.cap_bytes:
         return True
@@ -124,7 +129,7 @@ cdef bint _make_room(_Kept kept, Py_ssize_t sent_bytes, int64_t now_ms) except -
 # Frees the buffers of the connections that have nothing on its way.
 cdef int _sweep(int64_t now_ms) except -1:
     global _next_sweep_ms
-    cdef _Kept kept
+    cdef KeptReplies kept
     if now_ms < _next_sweep_ms:
         return 0
 
@@ -136,7 +141,7 @@ cdef int _sweep(int64_t now_ms) except -1:
 
 
 # 0 frees the buffer. Any other size must hold its content. Without memory, the buffer stays as it is.
-cdef int _resize(_Kept kept, Py_ssize_t size_bytes) except -1:
+cdef int _resize(KeptReplies kept, Py_ssize_t size_bytes) except -1:
     global _memory_bytes
     cdef Buf resized = Buf(NULL, 0, 0)
     if size_bytes == kept.buffer.cap_bytes:

@@ -2,6 +2,7 @@
 from libc.stdint cimport int64_t, uint8_t
 
 from node.engine.sockets.channels cimport Channel, Effect, Multiplexer
+from node.engine.sockets.kept_replies cimport KeptReplies
 from node.engine.sockets.outflow cimport Outflow
 from node.engine.sockets.poller cimport epoll_event
 
@@ -22,13 +23,16 @@ cdef class Tunnel:
     cdef bint _has_leavers  # some channels have `has_left`
     cdef list _kept  # the sessions of clients that have left, whose late input runs before any newer input
     cdef int64_t _kept_until_ms
-    cdef readonly int64_t received_bytes
+    cdef KeptReplies _sent  # at a node whose router may fetch them; otherwise None
+    cdef readonly int64_t received_bytes  # from the socket
+    cdef Py_ssize_t _fetched_bytes  # the next ones from the socket have come by `add_fetched`, and are skipped
     cdef public object has_left  # callable(session) -> whether the client behind this session has closed
     cdef public object on_open  # callable(fd, secure) -> whether the pump has adopted the channel
     cdef public object on_answer  # callable(fd, accepted)
     cdef public object on_close  # callable(reason)
 
     cdef int _receive(self) except -1
+    cdef void _add_received(self, Py_ssize_t got_bytes) noexcept
     cdef int _apply_frames(self) except -1
     cdef int _act(self, Effect effect, Channel *channel) except -1
     cdef int _answer(self) except -1

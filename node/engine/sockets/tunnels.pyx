@@ -13,6 +13,8 @@ After a cut, TCP delivers requests whose clients have timed out, closed and sent
 router which clients have left meanwhile, and drops their requests, as it does after a lapsed lease (leaving.pyx). The router names
 them only if it has seen the tunnel lose its packets, because requests that have only waited for a busy node must run.
 
+A reply that a cut has caught would come late too. The router fetches it over another connection (kept_replies.pyx).
+
 Rejected: resetting the tunnel when a client gives up. That would close all other clients, and double their writes.
 Also rejected: sharing a session for simple commands, as the proxy does. CLIENT LIST, CLIENT KILL, WAIT, the limits of clients and TLS
 would no longer work as at the node. Passing the client's socket to the node would work only on one machine.
@@ -22,11 +24,11 @@ from cpython.object cimport PyObject
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
-from libc.string cimport memmove
+from libc.string cimport memcpy, memmove
 from posix.unistd cimport close
 
 from node.engine.memory.checkpoints cimport progress
-from node.engine.memory.span cimport span_of
+from node.engine.memory.span cimport Span, span_of
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport (
     ACCEPTED,
@@ -130,11 +132,44 @@ cdef class Tunnel:
         """Call it at the router, again and again, while the socket loses its packets. Set `has_left` first."""
         self._cut_ms = _now_ms()
 
+    def keep_replies(self):
+        """Call it at the node, before the tunnel has sent anything."""
+        self._sent = KeptReplies(self._fd, self._tls != NULL, 0)
+
+    def replies_from(self, int64_t offset_bytes):
+        """What the node has sent from that offset on; empty if that is not kept."""
+        return b"" if self._sent is None else self._sent.fetch(offset_bytes)
+
+    @property
+    def known_bytes(self):
+        """How much of the node's output the router has, from the socket or fetched."""
+        return self.received_bytes + self._fetched_bytes
+
+    def add_fetched(self, int64_t offset_bytes, bytes fetched not None):
+        """Takes as much of a result of `replies_from` as it has room for. The next turn delivers it.
+
+        Args:
+            offset_bytes: where it begins, at `known_bytes` or before.
+        """
+        cdef int64_t at = self.known_bytes - offset_bytes
+        cdef int64_t new_bytes = min(len(fetched) - at, IN_BYTES - TLS_RECORD_BYTES - self._in_bytes)  # that turn also reads
+        if self._fd < 0 or at < 0 or new_bytes <= 0:
+            return
+
+        memcpy(self._in + self._in_bytes, <const char *> fetched + at, <size_t> new_bytes)
+        self._in_bytes += new_bytes
+        self._fetched_bytes += new_bytes
+        self._readable, self._multiplexer.idle = True, False
+        self._pump.interrupt()
+
     def close(self, str reason not None):
         """Sends what the socket takes at once, and closes it. Does nothing if it is closed."""
         if self._fd < 0:
             return
         self._flush()
+        if self._sent is not None:
+            self._sent.release()
+            self._sent = None
         if self._tls != NULL:
             tls_end(self._tls)
         close(self._fd)
@@ -156,8 +191,7 @@ cdef class Tunnel:
             ended = got == 0 or (got < 0 and errno != EAGAIN and errno != EINTR)
             self._readable = got > 0 and self._tls != NULL and (got == TLS_RECORD_BYTES or tls_unread(self._tls))
             if got > 0:
-                self._in_bytes += got
-                self.received_bytes += got
+                self._add_received(got)
             if not self._readable or IN_BYTES - self._in_bytes < TLS_RECORD_BYTES:
                 break
         try:
@@ -167,6 +201,14 @@ cdef class Tunnel:
         if ended:
             self.close("the other side has closed it")
         return 0
+
+    cdef void _add_received(self, Py_ssize_t got_bytes) noexcept:
+        cdef Py_ssize_t skipped_bytes = min(got_bytes, self._fetched_bytes)
+        if skipped_bytes:
+            memmove(self._in + self._in_bytes, self._in + self._in_bytes + skipped_bytes, <size_t> (got_bytes - skipped_bytes))
+        self._fetched_bytes -= skipped_bytes
+        self._in_bytes += got_bytes - skipped_bytes
+        self.received_bytes += got_bytes
 
     cdef int _apply_frames(self) except -1:
         cdef Py_ssize_t at = 0, frame_bytes
@@ -259,6 +301,7 @@ cdef class Tunnel:
         cdef Multiplexer *multiplexer = &self._multiplexer
         cdef Py_ssize_t done_bytes = 0
         cdef ssize_t sent
+        cdef Span piece
         cdef bint blocked = False
         while done_bytes < multiplexer.out_bytes and not blocked:
             if self._tls == NULL:
@@ -266,6 +309,9 @@ cdef class Tunnel:
             else:
                 sent = tls_send(self._tls, multiplexer.out + done_bytes, <size_t> (multiplexer.out_bytes - done_bytes))
             if sent > 0:
+                if self._sent is not None:
+                    piece = span_of(multiplexer.out + done_bytes, sent)
+                    self._sent.add(&piece, 1, sent, self._pump.engine.monotonic_ms)
                 done_bytes += sent
             elif errno == EAGAIN:
                 blocked = True

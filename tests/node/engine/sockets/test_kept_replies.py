@@ -123,9 +123,18 @@ def test_a_large_send_leaves_a_gap_and_never_wrong_bytes(stack):
     gap_end_bytes = len(peer.sent)
     peer.ask_for(b"last")
 
-    assert replies_from(peer.session, gap_end_bytes) == bulk(b"last")
-    for offset_bytes in (-(2**63), -1, 0, gap_end_bytes - 1, len(peer.sent), len(peer.sent) + 1, 2**63 - 1):
+    for offset_bytes in (-(2**63), -1, 0, gap_end_bytes - 1, len(peer.sent) + 1, 2**63 - 1):
         assert replies_from(peer.session, offset_bytes) == b""
+    assert replies_from(peer.session, gap_end_bytes) == bulk(b"last")
+
+
+def test_what_the_peer_has_fetched_makes_room(stack):
+    peer, value = Peer(Node(stack)), b"x" * 10_000
+    for _ in range(20):
+        offset_bytes = len(peer.sent)
+        peer.ask_for(value)
+        assert replies_from(peer.session, offset_bytes) == bulk(value)
+    assert memory_bytes() < 10 * len(value)
 
 
 def test_idle_connections_give_their_memory_to_a_busy_one(stack):

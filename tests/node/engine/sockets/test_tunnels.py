@@ -16,6 +16,7 @@ from node.engine.requests.session import Session
 from node.engine.sockets.census import memory_of
 from router.tcp_relay import TcpRelay
 from router.tunnels import ChannelEnd
+from tests.support.seeds import seeds
 
 OPEN, ACCEPT, DATA, CREDIT, END, CLOSE, LEFT, CLOCK, ASK, ANSWER = range(1, 11)
 WINDOW_BYTES = 256 * 1024
@@ -111,6 +112,36 @@ class Direction:
             if self.rng.random() < self.reads:
                 self.received += (piece := self.target.recv(1 << 20))
                 self.ended = not piece
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+def test_each_byte_comes_once_however_the_socket_and_fetches_share_the_frames(stack, seed):
+    rng, (node, sock) = random.Random(seed), socket.socketpair()
+    router = stack.enter_context(End(sock, opens=True))
+    stack.enter_context(node)
+    router.open()
+    payloads = [rng.randbytes(rng.choice([1, 50, 3_000])) for _ in range(30)]
+    output, wanted, got = frame(ACCEPT) + b"".join(map(data, payloads)), b"".join(payloads), b""
+
+    sent_bytes = 0
+    while sent_bytes < len(output):
+        known_bytes = router.tunnel.known_bytes
+        if rng.random() < 0.4:
+            sent_bytes += node.send(output[sent_bytes : sent_bytes + rng.choice([1, 20, 5_000])])
+            known_bytes = max(known_bytes, sent_bytes)
+        else:  # the answer to an older question may begin earlier, and one behind a gap is of no use
+            offset_bytes = max(known_bytes + rng.choice([-300, -1, 0, 0, 0, 1]), 0)
+            piece = output[offset_bytes : offset_bytes + rng.choice([0, 1, 20, 5_000])]
+            router.tunnel.add_fetched(offset_bytes, piece)
+            if offset_bytes <= known_bytes:
+                known_bytes = max(known_bytes, offset_bytes + len(piece))
+        settle(router)
+
+        assert router.tunnel.known_bytes == known_bytes
+        with suppress(BlockingIOError, IndexError):
+            got += router.sockets[0].recv(1 << 20)
+        assert known_bytes < len(output) or got == wanted
+    assert not router.reasons
 
 
 @pytest.mark.parametrize(("seed", "buffer_bytes"), [(1, 4096), (2, 30_000), (3, 200_000)])
