@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from node.engine.proxy.borrowed import STUCK
 from router.time_limits import IDLE_MS, REPLACED_MS, RETIRED_MS
 
 if TYPE_CHECKING:
@@ -126,6 +127,8 @@ class SpareConnections:
         node = self._node_of.get(backend)
         if node is None or node.replaced_ms is not None:
             self._pump.close(backend, REPLACED)
+        elif backend.is_ahead_of_socket:
+            self._pump.close(backend, STUCK)
         else:
             node.idle.append(backend)
             self.note_use()

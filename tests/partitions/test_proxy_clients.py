@@ -65,14 +65,15 @@ def secure_settings(authority, keys, number, port):
     return [*files, *links, f"gossip-key-file={keys}", f"requirepass={PASSWORD}", f"masterauth={PASSWORD}"]
 
 
-def start(stack, directory, *, is_secure=False):
+def start(stack, directory, *node_settings, is_secure=False):
     """One shard, whose nodes keep their majority in the cut. Returns the port of its primary."""
     authority, password = Authority(directory, "ca"), PASSWORD if is_secure else None
     keys = directory / "gossip.keys"
     keys.touch(0o600)
     keys.write_text("ab" * 32)
 
-    members = [(NODES, PORT + at, ["node", "--cluster"]) for at in range(2)]
+    options = [word for setting in node_settings for word in ("--set", setting)]
+    members = [(NODES, PORT + at, ["node", "--cluster", *options]) for at in range(2)]
     members.append((ROUTER, PORT + 2, ["router", "--set", f"router-proxy-port={PROXY}"]))
     for number, port, words in members:
         words += ["--bind", host(number), "--port", str(port), "--dir", str(directory / str(port))]
@@ -256,6 +257,32 @@ def test_the_replies_that_a_cut_has_caught_come_soon_after_the_heal(tmp_path, sp
             assert [client(f"INCR count-{kind}") for kind, client in clients.items()] == [count] * len(CAUGHT)
             time.sleep(PACE_S)
         assert {primary(f"GET {kind}") for kind in ("plain", "transaction", "watching", "tracking")} == {b"1"}
+
+
+@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
+@pytest.mark.parametrize("has_lanes", [False, True])
+def test_no_other_client_gets_a_connection_whose_reply_was_fetched(tmp_path, has_lanes):
+    """The cut has caught the acknowledgement too, so TCP would hold the next request."""
+    tiering = ("tiering-dir=tier", "tiering-max-bytes=64mb", "maxmemory=32mb") if has_lanes else ()
+    requests = {"RPUSH jobs one two": 2, "BRPOP ready 1": [b"ready", b"job"], "WATCH jobs": b"OK"}
+    with machines(2), inside(HUB), ExitStack() as stack:
+        port = start(stack, tmp_path, *tiering)
+        caught, later = ([open_client(stack) for _ in requests] for _ in range(2))
+        for client in caught:  # each finds an idle node connection later
+            client.send("BRPOP nothing 0.2")
+        assert [client.read_response() for client in caught] == [None] * 3
+        assert later[0]("RPUSH ready job job") == 2
+
+        with cut_replies(NODES, ROUTER, f"-p tcp --sport {port}"):
+            for client, line in zip(caught, requests, strict=True):
+                client.send(line)
+        assert [client.read_response() for client in caught] == list(requests.values())
+        fetched_s = time.monotonic()
+        caught[2].disconnect()
+
+        assert [later[0]("DEL jobs"), later[0]("RPUSH jobs one two")] == [1, 2]
+        assert [later[1]("BRPOP ready 1"), later[2]("WATCH jobs")] == [[b"ready", b"job"], b"OK"]
+        assert time.monotonic() - fetched_s < NOTICED_S
 
 
 @pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")

@@ -20,6 +20,7 @@ class Backend(Session):
     fences: bool
     fences_messages: bool
     is_stuck: bool
+    is_ahead_of_socket: bool
     token: str
     on_push: Callable[[bytes], None] | None
     scripts: set[object]
@@ -32,8 +33,6 @@ class Backend(Session):
     def deliver_fetched(self, offset_bytes: int, fetched: bytes) -> None: ...
     @property
     def received_bytes(self) -> int: ...
-    @property
-    def is_ahead_of_socket(self) -> bool: ...
     def half_close(self) -> None: ...
     def ask(
         self, request: bytes, done: Callable[[bytes], None], replies: int = 1, client_id: int = 0

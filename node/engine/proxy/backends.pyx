@@ -201,7 +201,10 @@ cdef class Backend(Session):
         cdef Py_ssize_t at = min(self.fetched_bytes, len_bytes)
         cdef Py_ssize_t size
         cdef int outcome
-        self.fetched_bytes -= at
+        if at:
+            self.fetched_bytes -= at
+            self.is_ahead_of_socket = self.fetched_bytes > 0
+            self.was_full = True  # a client may wait for this lane
         self.more = False
         try:
             while at < len_bytes and not self.closing:
@@ -231,11 +234,6 @@ cdef class Backend(Session):
         return at
 
     @property
-    def is_ahead_of_socket(self):
-        """Whether it has delivered replies that its socket has yet to bring."""
-        return self.fetched_bytes > self.inbuf.used_bytes - self.in_at
-
-    @property
     def received_bytes(self):
         """How much of its node's output it has, from its socket or fetched."""
         return self.input_bytes + max(self.fetched_bytes - (self.inbuf.used_bytes - self.in_at), 0)
@@ -255,11 +253,11 @@ cdef class Backend(Session):
         buffered = span_bytes(span_of(self.inbuf.data + self.in_at, self.inbuf.used_bytes - self.in_at)) if self.inbuf.used_bytes else b""
         undelivered = buffered[delivered_bytes:] + fetched[self.received_bytes - offset_bytes:]
 
-        self.fetched_bytes = 0
+        self.fetched_bytes, self.is_ahead_of_socket = 0, True
         frame_reset(&self.frame)
         delivered_bytes += self.process(<const uint8_t *> PyBytes_AS_STRING(undelivered), len(undelivered), 0)
         frame_reset(&self.frame)
-        self.fetched_bytes = delivered_bytes
+        self.fetched_bytes, self.is_ahead_of_socket = delivered_bytes, delivered_bytes > 0
         if self.closing:
             self.drop(self.close_reason or "")
 
@@ -434,7 +432,7 @@ cdef class Pool:
         for lane in first.lanes:
             if lane.first != lane.next and lane.holder == <void *> client and client is not None:
                 return None if lane.closing or lane.is_wanted else lane  # a request on another lane could overtake the earlier ones
-            if idle is None and lane.first == lane.next and not lane.closing:
+            if idle is None and lane.first == lane.next and not (lane.closing or lane.is_ahead_of_socket):
                 idle = lane
         if idle is not None:
             idle.holder = <void *> client

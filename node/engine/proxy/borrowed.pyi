@@ -2,6 +2,8 @@ from collections.abc import Iterable
 
 from node.engine.proxy.backends import Backend, Pool
 
+STUCK: str
+
 class NodeWatch:
     backend: Backend
     pool: Pool

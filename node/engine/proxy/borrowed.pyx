@@ -6,6 +6,8 @@ The compiled path takes only idle connections. Python opens and closes them (rou
 from node.engine.proxy.backends cimport Backend, Pool
 from node.engine.requests.session cimport Session
 
+STUCK = "it waits for TCP's next retransmission"
+
 
 cdef Backend borrow(Pool pool, int slot):
     """An idle connection to the slot's owner; None if there is none."""
@@ -21,6 +23,8 @@ cdef Backend borrow(Pool pool, int slot):
 
 cdef int give_back(Backend backend) except -1:
     """The next borrower must find no WATCH on it, and no command that waits."""
+    if backend.is_ahead_of_socket:
+        return backend.drop(STUCK)
     backend.idle_list.append(backend)
     return 0
 
