@@ -13,6 +13,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -136,11 +137,15 @@ def test_a_pod_with_an_old_disk(cluster: Kubernetes, tmp_path: Path) -> None:
     name = cluster.pod_at(next(each[1].partition(":")[0] for each in lines if each[0] == found[-1]))
     copy = tmp_path / "copy"
     subprocess.run(["cp", "-a", str(cluster.machine.directory / f"state-{name}"), str(copy)], check=True)
-    for _ in range(2):  # votes that it will have forgotten
-        nodes = [line.split() for line in cluster.client(*CLIENT, "cluster", "nodes").splitlines()]
-        replica = next(address.partition(":")[0] for _, address, flags, *_ in nodes if flags == "slave")
-        assert cluster.client("redis-cli", "-h", replica, "-p", "7000", "cluster", "failover") == "OK\n"
-        cluster.wait_ready()
+
+    # Votes that it will have forgotten. They are in two shards, because OK comes before a handover has ended.
+    replicas = [each[1].partition(":")[0] for each in lines if "slave" in each[2]]
+    for replica in replicas[:2]:
+        ask = partial(cluster.client, "redis-cli", "-h", replica, "-p", "7000")
+        assert ask("cluster", "failover") == "OK\n"
+        wait_until(lambda ask=ask: ask("role").startswith("master"), "the replica leads")
+    cluster.wait_ready()
+
     cluster.machine.swapped[name] = copy
     cluster.delete_pods(name)
     said(cluster, name, "is an old copy")
