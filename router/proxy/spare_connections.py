@@ -108,7 +108,10 @@ class SpareConnections:
     def _take(self, address: Address | None) -> Backend | None:
         idle = self._nodes[address].idle
         while idle:
-            if not (backend := idle.pop()).closing:
+            backend = idle.pop()
+            if backend.is_ahead_of_socket:
+                self._pump.close(backend, STUCK)
+            if not backend.closing:
                 return backend
         return None
 
@@ -127,8 +130,6 @@ class SpareConnections:
         node = self._node_of.get(backend)
         if node is None or node.replaced_ms is not None:
             self._pump.close(backend, REPLACED)
-        elif backend.is_ahead_of_socket:
-            self._pump.close(backend, STUCK)
         else:
             node.idle.append(backend)
             self.note_use()

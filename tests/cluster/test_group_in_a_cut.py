@@ -212,6 +212,34 @@ def test_the_replies_that_a_cut_has_caught_come_soon_after_the_heal(tmp_path, ha
             time.sleep(0.05)
 
 
+def test_a_late_write_does_not_run_while_its_reply_could_not_be_fetched(tmp_path):
+    """The router's TCP recovers before the node's, and a large reply comes ahead of the write's."""
+    with machines(2), ExitStack() as stack:
+        start_group(stack, tmp_path)
+        _, primary = primary_of(stack)
+        primary(f"SET large {'x' * 100_000}")
+        worker, reader, writer = clients = [client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(3)]
+        assert [each.read() for each in clients] == [b"PONG"] * 3
+        worker.send("BLPOP jobs 0")
+        wait_until(lambda: blocked_count(primary) == 1, "the worker to wait")
+
+        cut()
+        primary("RPUSH jobs job")
+        time.sleep(4.5)
+        reader.send("GET large")
+        writer.send("INCR runs")
+        time.sleep(2.5)
+        heal()
+        assert worker.read() == [b"jobs", b"job"]
+
+        if select.select([writer.socket], [], [], 3)[0]:  # a kernel that retransmits every second
+            assert writer.read() == 1
+        else:
+            writer.socket.close()
+            assert client_of(stack, ROUTER, ENDPOINT, "INCR runs").read() == 1
+        assert [len(reader.read()), reader("GET runs")] == [100_000, b"1"]
+
+
 def test_a_write_does_not_run_after_its_retry_while_the_tunnel_waits_for_a_caught_reply(tmp_path):
     """The network is back, but the node's question about the cut is stuck behind that reply."""
     job = "j" * 1000

@@ -264,7 +264,7 @@ def test_the_replies_that_a_cut_has_caught_come_soon_after_the_heal(tmp_path, sp
 def test_no_other_client_gets_a_connection_whose_reply_was_fetched(tmp_path, has_lanes):
     """The cut has caught the acknowledgement too, so TCP would hold the next request."""
     tiering = ("tiering-dir=tier", "tiering-max-bytes=64mb", "maxmemory=32mb") if has_lanes else ()
-    requests = {"RPUSH jobs one two": 2, "BRPOP ready 1": [b"ready", b"job"], "WATCH jobs": b"OK"}
+    requests = {"RPUSH jobs one two": 2, "BRPOP ready 1": [b"ready", b"job"], "UNWATCH": b"OK"}
     with machines(2), inside(HUB), ExitStack() as stack:
         port = start(stack, tmp_path, *tiering)
         caught, later = ([open_client(stack) for _ in requests] for _ in range(2))
@@ -272,13 +272,13 @@ def test_no_other_client_gets_a_connection_whose_reply_was_fetched(tmp_path, has
             client.send("BRPOP nothing 0.2")
         assert [client.read_response() for client in caught] == [None] * 3
         assert later[0]("RPUSH ready job job") == 2
+        assert caught[2]("WATCH jobs") == b"OK"
 
         with cut_replies(NODES, ROUTER, f"-p tcp --sport {port}"):
             for client, line in zip(caught, requests, strict=True):
                 client.send(line)
         assert [client.read_response() for client in caught] == list(requests.values())
         fetched_s = time.monotonic()
-        caught[2].disconnect()
 
         assert [later[0]("DEL jobs"), later[0]("RPUSH jobs one two")] == [1, 2]
         assert [later[1]("BRPOP ready 1"), later[2]("WATCH jobs")] == [[b"ready", b"job"], b"OK"]

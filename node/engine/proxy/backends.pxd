@@ -40,7 +40,7 @@ cdef class Backend(Session):
     cdef int64_t written_bytes
     cdef int64_t answered_bytes  # the `end_bytes` of the last request that was answered
     cdef Py_ssize_t fetched_bytes  # at the front of its input, buffered or still to come: `deliver_fetched` has delivered them
-    # It delivers replies that its socket has yet to bring. Its next request may wait for TCP too, so no other client should send one.
+    # It delivers replies that its socket has yet to bring. The next request or its reply may wait for TCP, so it takes no new client.
     cdef readonly bint is_ahead_of_socket
     cdef public str token  # the secret by which other connections name this one to its node; empty: the node knows none
     cdef readonly bint is_stuck  # it counts as full until its node answers

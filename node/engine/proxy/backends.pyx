@@ -122,7 +122,7 @@ cdef class Backend(Session):
         self.was_full = True
 
     cdef bint is_full(self) noexcept:
-        if self.is_stuck:
+        if self.is_stuck or (self.is_ahead_of_socket and self.pool is not None):
             return True
         return self.out.used_bytes - self.out_sent + self.pinned_bytes > QUEUE_BYTES_MAX or self.next - self.first >= QUEUE_MAX
 
@@ -204,7 +204,7 @@ cdef class Backend(Session):
         if at:
             self.fetched_bytes -= at
             self.is_ahead_of_socket = self.fetched_bytes > 0
-            self.was_full = True  # a client may wait for this lane
+            self.was_full = True  # it has counted as full
         self.more = False
         try:
             while at < len_bytes and not self.closing:

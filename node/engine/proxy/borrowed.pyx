@@ -16,6 +16,8 @@ cdef Backend borrow(Pool pool, int slot):
     cdef Backend backend
     while idle:
         backend = idle.pop()
+        if backend.is_ahead_of_socket:
+            backend.drop(STUCK)
         if not backend.closing:
             return backend
     return None
@@ -23,8 +25,6 @@ cdef Backend borrow(Pool pool, int slot):
 
 cdef int give_back(Backend backend) except -1:
     """The next borrower must find no WATCH on it, and no command that waits."""
-    if backend.is_ahead_of_socket:
-        return backend.drop(STUCK)
     backend.idle_list.append(backend)
     return 0
 

@@ -10,6 +10,7 @@ cdef class KeptReplies:
     cdef int fd
     cdef Buf buffer  # owned; `release` frees it
     cdef int64_t end_bytes  # where the copy ends, in all that was sent on the socket
+    cdef int64_t gap_bytes  # sent behind the copy, and not kept
     cdef Py_ssize_t record_bytes  # no TLS record so far was larger; 0 without TLS
 
     cdef int add(self, const Span *pieces, int count, Py_ssize_t sent_bytes, int64_t now_ms) except -1  # after each send

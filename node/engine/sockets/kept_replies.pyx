@@ -42,16 +42,22 @@ cdef class KeptReplies:
 
     cdef int add(self, const Span *pieces, int count, Py_ssize_t sent_bytes, int64_t now_ms) except -1:
         cdef int index
-        self.end_bytes += sent_bytes
         if self.record_bytes:
             self.record_bytes = max(self.record_bytes, min(sent_bytes, <Py_ssize_t> TLS_RECORD_BYTES))
 
-        if sent_bytes <= _SEND_BYTES_MAX and _make_room(self, sent_bytes, now_ms):
+        # What lies before a gap is needed first. So the copy begins anew only when that has arrived.
+        if self.gap_bytes and self.buffer.used_bytes:
+            _drop_delivered(self, self.gap_bytes + sent_bytes)
+        if self.gap_bytes and not self.buffer.used_bytes:
+            self.end_bytes += self.gap_bytes
+            self.gap_bytes = 0
+
+        if not self.gap_bytes and sent_bytes <= _SEND_BYTES_MAX and _make_room(self, sent_bytes, now_ms):
             for index in range(count):
                 buf_append_span(&self.buffer, pieces[index])
+                self.end_bytes += pieces[index].len_bytes
                 sent_bytes -= pieces[index].len_bytes
-        if sent_bytes:  # it begins anew behind the gap
-            self.buffer.used_bytes = 0
+        self.gap_bytes += sent_bytes
         return 0
 
     cdef bytes fetch(self, int64_t offset_bytes):

@@ -26,6 +26,7 @@ cdef class Tunnel:
     cdef KeptReplies _sent  # at a node whose router may fetch them; otherwise None
     cdef readonly int64_t received_bytes  # from the socket
     cdef Py_ssize_t _fetched_bytes  # the next ones from the socket have come by `add_fetched`, and are skipped
+    cdef bint _is_asked  # the node's question about a cut is not answered yet
     cdef public object has_left  # callable(session) -> whether the client behind this session has closed
     cdef public object on_open  # callable(fd, secure) -> whether the pump has adopted the channel
     cdef public object on_answer  # callable(fd, accepted)

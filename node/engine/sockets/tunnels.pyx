@@ -225,6 +225,11 @@ cdef class Tunnel:
                 self._act(effect, channel)
         self._in_bytes -= at
         memmove(self._in, self._in + at, <size_t> self._in_bytes)
+
+        # The answer lets requests run. Their replies might not fit into a socket that still waits for TCP.
+        if self._is_asked and self._fetched_bytes == 0 and self._fd >= 0:
+            self._is_asked = False
+            self._answer()
         return 0
 
     cdef int _act(self, Effect effect, Channel *channel) except -1:
@@ -234,7 +239,7 @@ cdef class Tunnel:
             if self._pump._weighs and _session_of(channel) is not None:
                 self._pump._weigh(_session_of(channel))
         elif effect == ASKED:
-            self._answer()
+            self._is_asked = True
         elif effect == ANSWERED:
             self._has_leavers = True
         elif effect == OPENED:

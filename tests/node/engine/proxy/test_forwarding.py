@@ -622,6 +622,18 @@ def test_each_reply_comes_once_however_the_socket_and_fetches_share_the_bytes(no
     assert not backend.closing
 
 
+def test_a_connection_takes_no_request_until_its_socket_has_brought_what_was_fetched(nodes):
+    first, second, request = nodes.client(), nodes.client(), encode_command("GET", keys_of_all()[0])
+    first.feed(request)
+    nodes.backends[0].deliver_fetched(0, reply := nodes.answer(0))
+    second.feed(request)
+    assert (first.take_output(), second.in_flight) == (reply, 0)
+
+    nodes.backends[0].feed(reply)
+    second.feed(b"")
+    assert (first.take_output(), second.in_flight) == (b"", 1)
+
+
 def test_a_stuck_connection_takes_no_request_until_its_node_answers(nodes):
     first, second, request = nodes.client(), nodes.client(), encode_command("GET", keys_of_all()[0])
     first.feed(request)

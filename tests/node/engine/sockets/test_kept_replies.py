@@ -120,12 +120,23 @@ def test_a_large_send_leaves_a_gap_and_never_wrong_bytes(stack):
     peer = Peer(Node(stack))
     peer.ask_for(b"first")
     peer.ask_for(b"x" * (SEND_BYTES_MAX + 1))
+    peer.read_all()
     gap_end_bytes = len(peer.sent)
     peer.ask_for(b"last")
 
     for offset_bytes in (-(2**63), -1, 0, gap_end_bytes - 1, len(peer.sent) + 1, 2**63 - 1):
         assert replies_from(peer.session, offset_bytes) == b""
     assert replies_from(peer.session, gap_end_bytes) == bulk(b"last")
+
+
+def test_a_large_send_spares_the_replies_that_wait_ahead_of_it(stack):
+    peer = Peer(Node(stack))
+    peer.ask_for(b"x" * 30_000)
+    waiting = peer.sent
+    peer.ask_for(b"y" * (SEND_BYTES_MAX + 1))
+    peer.ask_for(b"last")
+
+    assert replies_from(peer.session, 20_000) == waiting[20_000:]
 
 
 def test_what_the_peer_has_fetched_makes_room(stack):

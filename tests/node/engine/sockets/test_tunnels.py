@@ -144,6 +144,21 @@ def test_each_byte_comes_once_however_the_socket_and_fetches_share_the_frames(st
     assert not router.reasons
 
 
+def test_a_fetched_question_is_answered_only_when_the_socket_has_brought_it(stack):
+    node, sock = socket.socketpair()
+    router = stack.enter_context(End(sock, opens=True))
+    stack.enter_context(node).setblocking(False)
+
+    router.tunnel.add_fetched(0, frame(ASK))
+    settle(router)
+    with pytest.raises(BlockingIOError):
+        node.recv(100)
+
+    node.send(frame(ASK))
+    settle(router)
+    assert node.recv(100)[::8].count(ANSWER) == 1
+
+
 @pytest.mark.parametrize(("seed", "buffer_bytes"), [(1, 4096), (2, 30_000), (3, 200_000)])
 def test_random_traffic_arrives_whole_and_channels_are_reused(stack, seed, buffer_bytes):
     rng, (router, node) = random.Random(seed), connected(stack, 0, buffer_bytes)
