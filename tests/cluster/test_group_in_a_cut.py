@@ -15,7 +15,7 @@ from client.resp import encode_command
 from tests.cluster.line_client import Connection
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, connect, holds, machines
-from tests.partitions.caught_replies import cut_replies
+from tests.partitions.caught_replies import await_long_pause, cut_replies
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.alone, pytest.mark.failure_detection]
@@ -216,19 +216,21 @@ def test_a_late_write_does_not_run_while_its_reply_could_not_be_fetched(tmp_path
     """The router's TCP recovers before the node's, and a large reply comes ahead of the write's."""
     with machines(2), ExitStack() as stack:
         start_group(stack, tmp_path)
-        _, primary = primary_of(stack)
+        port, primary = primary_of(stack)
         primary(f"SET large {'x' * 100_000}")
         worker, reader, writer = clients = [client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(3)]
         assert [each.read() for each in clients] == [b"PONG"] * 3
         worker.send("BLPOP jobs 0")
         wait_until(lambda: blocked_count(primary) == 1, "the worker to wait")
+        wait_until(lambda: not undelivered_bytes(port), "the node's machine to acknowledge that")
 
         cut()
         primary("RPUSH jobs job")
         time.sleep(4.5)
-        reader.send("GET large")
-        writer.send("INCR runs")
-        time.sleep(2.5)
+        for client, line in ((reader, "GET large"), (writer, "INCR runs")):
+            client.send(line)
+            time.sleep(0.05)
+        await_long_pause(NODES, 5)
         heal()
         assert worker.read() == [b"jobs", b"job"]
 

@@ -19,12 +19,17 @@ def _next_retransmissions_s(machine):
     return [(int(each["rto"]) - int(each.get("lastsnd", 0))) / 1000 for each in figures]
 
 
+def await_long_pause(machine, pause_s):
+    """Until TCP will resend nothing for so long. A kernel that limits its pauses gets as long a cut."""
+    if limits_retransmission_pauses():
+        time.sleep(pause_s)
+    else:
+        wait_until(lambda: max(_next_retransmissions_s(machine), default=0) > pause_s, "TCP pauses for long")
+
+
 @contextmanager
 def cut_replies(nodes, router, match=""):
     """Drops what the router's machine gets from the nodes', if it fits `match`. Requests still arrive."""
     with cut(router, [nodes], [f"INPUT -s {{peer}} {match} -j DROP"]):
         yield
-        if limits_retransmission_pauses():
-            time.sleep(4)
-        else:
-            wait_until(lambda: max(_next_retransmissions_s(nodes), default=0) > 2.5, "TCP pauses for long")
+        await_long_pause(nodes, 2.5)
