@@ -139,7 +139,7 @@ def test_a_pod_with_an_old_disk(cluster: Kubernetes, tmp_path: Path) -> None:
     subprocess.run(["cp", "-a", str(cluster.machine.directory / f"state-{name}"), str(copy)], check=True)
 
     # Votes that it will have forgotten. They are in two shards, because OK comes before a handover has ended.
-    replicas = [each[1].partition(":")[0] for each in lines if "slave" in each[2]]
+    replicas = [each[1].partition(":")[0] for each in lines if each[2] == "slave"]  # not the router
     for replica in replicas[:2]:
         ask = partial(cluster.client, "redis-cli", "-h", replica, "-p", "7000")
         assert ask("cluster", "failover") == "OK\n"
