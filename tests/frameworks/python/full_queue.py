@@ -18,6 +18,7 @@ NAMESPACES = (
     "results DB 1 PREFIX celery- EVICT no",
     "rq DB 1 PREFIX rq:queue: EVICT no MAXMEMORY 3kb",
 )
+STANDSTILL_S = 40  # without another finished job: the missing ones are lost, and not just slow
 connection = Redis.from_url(URL)
 app = Celery("full_queue", broker=URL, backend=URL)
 app.conf.update(task_publish_retry=False, broker_connection_retry_on_startup=True)
@@ -54,13 +55,15 @@ def drain(enqueue, worker_words):
             refusals += 1
 
     produce()
-    full_count, end = len(accepted), time.monotonic() + 80
+    full_count, done_count, end = len(accepted), 0, time.monotonic() + STANDSTILL_S
     environment = {**os.environ, "PYTHONPATH": os.path.dirname(__file__)}
     worker = subprocess.Popen([sys.executable, "-m", *worker_words], env=environment)
     try:
         while results.smembers("done") != accepted:
             assert worker.poll() is None, "the worker has ended"
-            assert time.monotonic() < end, f"{results.scard('done')} of {len(accepted)} jobs are done"
+            if (count := results.scard("done")) > done_count:
+                done_count, end = count, time.monotonic() + STANDSTILL_S
+            assert time.monotonic() < end, f"no more than {done_count} of {len(accepted)} jobs get done"
             if len(accepted) < 2 * full_count:
                 produce()
             time.sleep(0.05)
