@@ -78,10 +78,15 @@ def test_all_pods_come_back_with_other_addresses(cluster: Kubernetes) -> None:
 def test_a_pod_that_is_told_to_end_while_it_starts_does(cluster: Kubernetes) -> None:
     machine = cluster.machine
     assert machine is not None
+
+    def started():
+        """A deleted pod stays listed for a moment, and may never have had a process."""
+        named = [each for each in list(machine.pods.values()) if each.name == "grapevine-1"]
+        return next((each for each in named if each.process and not each.reported.is_set()), None)
+
     for wait_s in (0.0, 0.05, 0.1, 0.2, 0.3, 0.45, 0.6, 1.0):
         cluster.delete_pods("grapevine-1")
-        new = wait_until(lambda: next((p for p in machine.pods.values() if p.name == "grapevine-1"), None))
-        wait_until(lambda new=new: new.process)
+        new = wait_until(started, "the pod's successor starts")
         time.sleep(wait_s)
         cluster.delete_pods("grapevine-1")
         assert new.stopped_s < 3.0
