@@ -345,6 +345,7 @@ async def _fetch_caught(opened: _NodeTunnel, node: PrimaryAddress) -> None:
                 if not isinstance(fetched, bytes) or not opened.tunnel.channel_count:
                     return
 
+                opened.tunnel.note_cut()  # the node's socket has lost packets, even if this one has not
                 opened.tunnel.add_fetched(offset_bytes, fetched)
                 limit.deadline = trio.current_time() + DIAL_S
                 await trio.sleep(FETCH_EVERY_S)

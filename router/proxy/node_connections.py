@@ -790,16 +790,15 @@ class NodeConnections:
             loses_packets = is_silent and tcp_retransmissions(backend) >= LOST_RETRANSMISSIONS
             if loses_packets or (is_silent and place[0] in self._routes.unheard):
                 backend.mark_stuck()
-            if loses_packets:
-                self.note_out_of_reach(place[0])
+            if not (loses_packets or backend.is_ahead_of_socket):
+                continue
+
+            # Requests wait for TCP, at this end or at the node's, so their clients may time out and retry.
+            self.note_out_of_reach(place[0])
 
             # A lane has others beside it, and a node tracks keys for each connection.
             is_replaceable = backend.lanes is None and not self.identity.owner
-            if (
-                (loses_packets or backend.is_ahead_of_socket)
-                and is_replaceable
-                and place not in self._dialing
-            ):
+            if is_replaceable and place not in self._dialing:
                 self._dialing[place] = now_ms
                 self._start(self._keep, place)
 

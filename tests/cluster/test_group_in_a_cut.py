@@ -242,6 +242,33 @@ def test_a_late_write_does_not_run_while_its_reply_could_not_be_fetched(tmp_path
         assert [len(reader.read()), reader("GET runs")] == [100_000, b"1"]
 
 
+@pytest.mark.parametrize("before_heal_s", [0.4, 0.6, 0.75])
+def test_a_retry_runs_alone_though_the_router_has_hardly_lost_a_packet(tmp_path, before_heal_s):
+    """The write may be late enough for the node to hold the tunnel, whose question then waits for TCP."""
+    with machines(2), ExitStack() as stack:
+        start_group(stack, tmp_path)
+        port, primary = primary_of(stack)
+        worker, writer = clients = [client_of(stack, ROUTER, ENDPOINT, "PING") for _ in range(2)]
+        assert [each.read() for each in clients] == [b"PONG"] * 2
+        worker.send("BLPOP jobs 0")
+        wait_until(lambda: blocked_count(primary) == 1, "the worker to wait")
+        wait_until(lambda: not undelivered_bytes(port), "the node's machine to acknowledge that")
+
+        cut()
+        primary("RPUSH jobs job")
+        await_long_pause(NODES, 5)
+        writer.send("INCR runs")
+        time.sleep(before_heal_s)
+        heal()
+        assert worker.read() == [b"jobs", b"job"]
+
+        if not select.select([writer.socket], [], [], 2.5)[0]:
+            writer.socket.close()
+            writer = client_of(stack, ROUTER, ENDPOINT, "INCR runs")
+        assert writer.read() == 1
+        assert [worker("PING"), primary("GET runs")] == [b"PONG", b"1"]  # behind all that the tunnel has held
+
+
 def test_a_write_does_not_run_after_its_retry_while_the_tunnel_waits_for_a_caught_reply(tmp_path):
     """The network is back, but the node's question about the cut is stuck behind that reply."""
     job = "j" * 1000

@@ -27,6 +27,10 @@ def await_long_pause(machine, pause_s):
         wait_until(lambda: max(_next_retransmissions_s(machine), default=0) > pause_s, "TCP pauses for long")
 
 
+def await_recovery(machine):
+    wait_until(lambda: not _next_retransmissions_s(machine), "TCP has resent everything")
+
+
 @contextmanager
 def cut_replies(nodes, router, match=""):
     """Drops what the router's machine gets from the nodes', if it fits `match`. Requests still arrive."""

@@ -16,7 +16,7 @@ import redis
 from chaos.hosts import HUB, host, inside
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, holds, machines
-from tests.partitions.caught_replies import cut_replies
+from tests.partitions.caught_replies import await_long_pause, await_recovery, cut_replies
 from tests.partitions.shard import cut
 from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
@@ -30,6 +30,7 @@ PASSWORD = "s3cret"
 PACE_S = 0.05
 ROUTER_TIMEOUT_S = 10
 NOTICED_S = 1.0  # after a cut beyond that timeout, requests may fail until the router has noticed the heal
+TIERING = ("tiering-dir=tier", "tiering-max-bytes=64mb", "maxmemory=32mb")  # such a node gets lanes
 
 ALL = "INPUT -s {peer} -j DROP"
 DATA = tuple(f"INPUT -s {{peer}} -p tcp --{end} {PORT}:{PORT + 1} -j DROP" for end in ("sport", "dport"))
@@ -263,10 +264,9 @@ def test_the_replies_that_a_cut_has_caught_come_soon_after_the_heal(tmp_path, sp
 @pytest.mark.parametrize("has_lanes", [False, True])
 def test_no_other_client_gets_a_connection_whose_reply_was_fetched(tmp_path, has_lanes):
     """The cut has caught the acknowledgement too, so TCP would hold the next request."""
-    tiering = ("tiering-dir=tier", "tiering-max-bytes=64mb", "maxmemory=32mb") if has_lanes else ()
     requests = {"RPUSH jobs one two": 2, "BRPOP ready 1": [b"ready", b"job"], "UNWATCH": b"OK"}
     with machines(2), inside(HUB), ExitStack() as stack:
-        port = start(stack, tmp_path, *tiering)
+        port = start(stack, tmp_path, *(TIERING if has_lanes else ()))
         caught, later = ([open_client(stack) for _ in requests] for _ in range(2))
         for client in caught:  # each finds an idle node connection later
             client.send("BRPOP nothing 0.2")
@@ -299,6 +299,55 @@ def test_a_job_that_a_cut_has_caught_comes_soon_though_no_request_was_lost(tmp_p
         assert worker.read_response() == [b"jobs", b"first"]
         assert worker("BRPOP jobs 0") == [b"jobs", b"second"]  # behind the same pause
         assert time.monotonic() - healed_s < NOTICED_S
+
+
+@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
+@pytest.mark.parametrize("has_lanes", [False, True])
+def test_a_retry_runs_alone_while_only_the_node_waits_for_tcp(tmp_path, has_lanes):
+    """The cut catches only invalidations. The router fetches them, but cannot replace these connections."""
+    greetings = {"tracking": "CLIENT TRACKING ON", "broadcast": "CLIENT TRACKING ON BCAST PREFIX cached"}
+    writes = {
+        "plain": "INCR {key}",
+        "transaction": "MULTI|INCR {key}|EXEC",
+        "script": "EVAL {script} 1 {key}",
+    }
+    script = "return(redis.call('INCR',KEYS[1]))"
+    cases = {f"{kind}-{write}": (greetings[kind], writes[write]) for kind in greetings for write in writes}
+
+    def connect(key):
+        client = open_client(stack, protocol=3)
+        assert client(cases[key][0]) == b"OK"
+        return client
+
+    def write(key, client):
+        lines = cases[key][1].format(key=key, script=script).split("|")
+        client.send(*lines)
+        for _ in lines[:-1]:
+            client.read_response()
+
+    with machines(2), inside(HUB), ExitStack() as stack:
+        primary = open_client(stack, NODES, start(stack, tmp_path, *(TIERING if has_lanes else ())))
+        clients = {key: connect(key) for key in cases}
+        assert {client("GET cached") for client in clients.values()} == {None}
+
+        with cut(ROUTER, [NODES], [ALL]):
+            primary("SET cached new")
+            await_long_pause(NODES, 5)
+        for key, client in clients.items():
+            client.read_response(push_request=True)  # the invalidation
+            write(key, client)
+
+        timeout_s = time.monotonic() + 2
+        late = [key for key in cases if not clients[key].can_read(max(timeout_s - time.monotonic(), 0))]
+        for key in late:
+            clients[key].disconnect()
+        for key in late:
+            clients[key] = connect(key)
+            write(key, clients[key])
+        assert all(client.read_response() in (1, [1]) for client in clients.values())
+
+        await_recovery(NODES)
+        assert {key: client(f"GET {key}") for key, client in clients.items()} == dict.fromkeys(cases, b"1")
 
 
 @pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
