@@ -415,10 +415,14 @@ class NodeConnections:
         if self.identity.broadcasts and not self._is_beginning:
             self.forget_copies()
 
-    def note_out_of_reach(self, address: Address) -> None:
-        """Drops the unsent writes of closed clients to this primary (node/engine/proxy/departures.pyx)."""
+    def note_out_of_reach(self, address: Address, pool: Pool | None = None) -> None:
+        """Drops the unsent writes of closed clients to this primary (node/engine/proxy/departures.pyx).
+
+        Args:
+            pool: only its clients are affected. None: all are.
+        """
         if ranges := self._routes.ranges_of(address):
-            self._pump.note_out_of_reach(ranges)
+            self._pump.note_out_of_reach(ranges, pool)
 
     def on_no_lease(self, backend: Backend) -> None:
         """A primary without a lease counts as out of reach."""
@@ -793,8 +797,8 @@ class NodeConnections:
             if not (loses_packets or backend.is_ahead_of_socket):
                 continue
 
-            # Requests wait for TCP, at this end or at the node's, so their clients may time out and retry.
-            self.note_out_of_reach(place[0])
+            # Waiting clients may time out and retry. After a fetch the cut is over, and holds only this pool.
+            self.note_out_of_reach(place[0], None if loses_packets else self.pool)
 
             # A lane has others beside it, and a node tracks keys for each connection.
             is_replaceable = backend.lanes is None and not self.identity.owner

@@ -5,6 +5,7 @@ Most kinds have a node connection of their own. Sleeps here are the lengths of c
 
 import itertools
 import shutil
+import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +15,8 @@ import pytest
 import redis
 
 from chaos.hosts import HUB, host, inside
+from chaos.kernels import limits_retransmission_pauses
+from client.resp import encode_command
 from tests.cluster.local import grapevine, process
 from tests.cluster.namespaces import PORT, holds, machines
 from tests.partitions.caught_replies import await_long_pause, await_recovery, cut_replies
@@ -333,12 +336,14 @@ def test_a_retry_runs_alone_while_only_the_node_waits_for_tcp(tmp_path, has_lane
         with cut(ROUTER, [NODES], [ALL]):
             primary("SET cached new")
             await_long_pause(NODES, 5)
+            time.sleep(0.5)  # the other sockets began a little later
         for key, client in clients.items():
             client.read_response(push_request=True)  # the invalidation
             write(key, client)
 
         timeout_s = time.monotonic() + 2
         late = [key for key in cases if not clients[key].can_read(max(timeout_s - time.monotonic(), 0))]
+        assert late or limits_retransmission_pauses()
         for key in late:
             clients[key].disconnect()
         for key in late:
@@ -348,6 +353,27 @@ def test_a_retry_runs_alone_while_only_the_node_waits_for_tcp(tmp_path, has_lane
 
         await_recovery(NODES)
         assert {key: client(f"GET {key}") for key, client in clients.items()} == dict.fromkeys(cases, b"1")
+
+
+@pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")
+def test_a_held_client_does_not_cut_short_the_load_of_one_that_has_closed_its_sending_side(tmp_path):
+    count = 50_000
+    with machines(2), inside(HUB), ExitStack() as stack:
+        primary = open_client(stack, NODES, start(stack, tmp_path))
+        held = open_client(stack, protocol=3)
+        assert held("CLIENT TRACKING ON", "GET cached") is None
+
+        with cut(ROUTER, [NODES], [ALL]):
+            primary("SET cached new")
+            await_long_pause(NODES, 5)
+        held.read_response(push_request=True)  # the invalidation
+        held.send("INCR held")
+
+        loader = stack.enter_context(socket.create_connection((host(ROUTER), PROXY), 30))
+        loader.sendall(encode_command("INCR", "loaded") * count)
+        loader.shutdown(socket.SHUT_WR)
+        replies = stack.enter_context(loader.makefile("rb")).readlines()
+        assert [len(replies), held.read_response(), primary("GET loaded")] == [count, 1, b"%d" % count]
 
 
 @pytest.mark.skipif(shutil.which("iptables-restore") is None, reason="iptables is needed")

@@ -25,7 +25,7 @@ cdef class Departures:
     cdef int note_progress(self, Pipeline client) except -1
     cdef bint holds(self, Pipeline client, RequestKeys keys, bint is_shared) except -1
     cdef int note_failure(self, object ranges) except -1
-    cdef int note_out_of_reach(self, object ranges) except -1
+    cdef int note_out_of_reach(self, object ranges, object pool) except -1
     cdef bint has_met_failure(self, Pipeline client, RequestKeys writes) except -1
     cdef int review(self) except -1
     cdef list _names_in_common(self, RequestKeys keys)

@@ -232,10 +232,12 @@ cdef class Departures:
                 self._pump.close(leaver.client, PRIMARY_FAILED)
         return 0
 
-    cdef int note_out_of_reach(self, object ranges) except -1:
-        """Dismisses the leavers that write to these ranges of slots."""
+    cdef int note_out_of_reach(self, object ranges, object pool) except -1:
+        """Dismisses the leavers that write to these ranges of slots through this pool, or through any if it is None."""
         cdef Leaver leaver
         for leaver in list(self.leavers.values()):
+            if pool is not None and leaver.client.pool is not pool:
+                continue
             if leaver.client.is_dismissed or not _may_repeat_in(leaver, ranges):
                 continue
             # After WATCH it has a connection of its own, whose reset takes the transaction back.

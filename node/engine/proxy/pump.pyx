@@ -223,9 +223,13 @@ cdef class ProxyPump(Pump):
         client.close_after_reply(reason)
         self._dismissed[client] = self.engine.monotonic_ms + LAST_REPLIES_MS
 
-    def note_out_of_reach(self, ranges):
-        """Sends no more writes of the clients that have closed so far to these (first slot, last slot)."""
-        self.departures.note_out_of_reach(ranges)
+    def note_out_of_reach(self, ranges, pool=None):
+        """Sends no more writes of the clients that have closed so far to these (first slot, last slot).
+
+        Args:
+            pool: only its clients are affected. None: all are.
+        """
+        self.departures.note_out_of_reach(ranges, pool)
 
     def note_failure(self, ranges):
         """Drops the writes of closed clients to these (first slot, last slot). Call it before they can reach the next primary."""
