@@ -92,7 +92,9 @@ func listen(client rueidis.Client) {
 }
 
 func exclude(database int) {
-	locker := must(rueidislock.NewLocker(rueidislock.LockerOption{ClientOption: options(database), KeyMajority: 1}))
+	// After a first try that times out, by default in 20 ms, it awaits an invalidation that Redis would not send either.
+	option := rueidislock.LockerOption{ClientOption: options(database), KeyMajority: 1, TryNextAfter: 5 * time.Second}
+	locker := must(rueidislock.NewLocker(option))
 	defer locker.Close()
 	for range 3 {
 		_, unlock, err := locker.WithContext(ctx, "lock")
