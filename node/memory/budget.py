@@ -194,14 +194,19 @@ class Budget:
 
     def free_bytes(self, usage: Usage) -> int:
         """Free memory below the mark; negative when memory must be freed."""
-        promised = 0
-        if not self._has_maxmemory:
+        if self._has_maxmemory:
+            promised = self._left_for_siblings_bytes(usage)
+        else:
             promised = max(0, self.share_bytes - usage.clients)
             promised += max(0, self.share_bytes - usage.replication - usage.snapshots)
-        elif self.node_count > 1:
-            promised = usage.data * min(self.node_count, LEFT_FREE_PARTS_MAX) // PARTS
         promised += self._kept_for_guests_bytes - min(self.guest_bytes, self.guest_room_bytes)
         return self._mark_bytes - usage.total - promised
+
+    def _left_for_siblings_bytes(self, usage: Usage) -> int:
+        """What a cache leaves free, so that a smaller node of its container can still grow."""
+        if self.node_count == 1:
+            return 0
+        return usage.data * min(self.node_count, LEFT_FREE_PARTS_MAX) // PARTS
 
     def at_brink(self, usage: Usage) -> bool:
         return usage.total >= self._brink_bytes
@@ -274,7 +279,9 @@ class Budget:
         data = usage.data + (free + borrowed) // self.node_count
         slack = 0 if is_copying else min(self.slack_bytes, usage.data // SLACK_PARTS)
         # What a command leaves of its room is for the work that it causes, such as the saves of a restart.
-        spare = max(0, min(self.guest_room_bytes - self.guest_bytes, self.guest_bytes, self.slack_bytes))
+        # So is what the nodes leave each other, because a dump's converter can take the rest of that room.
+        unused = max(0, self.guest_room_bytes - self.guest_bytes) + self._left_for_siblings_bytes(usage)
+        spare = min(unused, self.guest_bytes, self.slack_bytes)
         kept = data + spare // self.node_count
         data = max(data - slack // self.node_count, min(kept, self._data_bytes, usage.data))
         if self._is_untidy(

@@ -2,9 +2,12 @@
 
 import resource
 import shutil
+from bisect import bisect
 from types import SimpleNamespace
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from node.memory import guests
 from node.memory.budget import Budget, Usage
@@ -54,6 +57,28 @@ def test_members_may_grow_into_what_a_command_leaves_of_its_room():
     for lack_bytes in (0, MB):
         usage = Usage(keys=keys, outside=80 * MB + ROOM_BYTES + lack_bytes)
         assert budget.limits(usage).data == keys - lack_bytes
+
+
+@given(
+    limit_mb=st.integers(320, 8192),
+    node_count=st.integers(2, 8),
+    guest_bytes=st.integers(ROOM_BYTES - 4 * MB, ROOM_BYTES + 4 * MB),
+)
+def test_a_restart_may_use_what_the_nodes_leave_each_other(limit_mb, node_count, guest_bytes):
+    """The command and a dump's converter fill the guests' room together, while a node saves."""
+    budget = Budget(limit_mb * MB, has_maxmemory=True, node_count=node_count, guest_room_bytes=ROOM_BYTES)
+
+    def usage(keys, added_bytes=0):
+        return Usage(keys=keys, outside=80 * MB + (node_count - 1) * keys + added_bytes)
+
+    keys = bisect(range(limit_mb * MB), 0, key=lambda size: -budget.free_bytes(usage(size))) - 1
+    budget.guest_bytes = guest_bytes
+
+    saving = usage(keys, guest_bytes + 5 * MB)
+    assert budget.limits(saving).data == keys
+
+    deep_in_the_reserve = budget.limit_bytes - budget.share_bytes // 2 + 1
+    assert budget.limits(usage(keys, deep_in_the_reserve - usage(keys).total)).data < keys
 
 
 class Machine:
