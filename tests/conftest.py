@@ -61,7 +61,7 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if sys.version_info < (3, 13):
         # Python's own wrap_socket leaks a connection that has been reset, such as one to a dying process.
-        # The warning for any other connection also names its peer.
+        # The warning for an open connection also names its peer, and still fails the test.
         reset = r"unclosed <ssl.SSLSocket [^>]*laddr=\([^)]*\)>"
         config.addinivalue_line("filterwarnings", f"ignore:{reset}:ResourceWarning")
     if worker := getattr(config, "workerinput", None):

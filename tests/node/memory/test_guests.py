@@ -62,7 +62,7 @@ def test_members_may_grow_into_what_a_command_leaves_of_its_room():
 @given(
     limit_mb=st.integers(320, 8192),
     node_count=st.integers(2, 8),
-    guest_bytes=st.integers(ROOM_BYTES - 4 * MB, ROOM_BYTES + 4 * MB),
+    guest_bytes=st.integers(ROOM_BYTES - 4 * MB, ROOM_BYTES + 3 * MB),
 )
 def test_a_restart_may_use_what_the_nodes_leave_each_other(limit_mb, node_count, guest_bytes):
     """The command and a dump's converter fill the guests' room together, while a node saves."""
@@ -74,11 +74,15 @@ def test_a_restart_may_use_what_the_nodes_leave_each_other(limit_mb, node_count,
     keys = bisect(range(limit_mb * MB), 0, key=lambda size: -budget.free_bytes(usage(size))) - 1
     budget.guest_bytes = guest_bytes
 
-    saving = usage(keys, guest_bytes + 5 * MB)
+    saving = usage(keys, min(guest_bytes, ROOM_BYTES) + 4 * MB)
     assert budget.limits(saving).data == keys
 
     deep_in_the_reserve = budget.limit_bytes - budget.share_bytes // 2 + 1
     assert budget.limits(usage(keys, deep_in_the_reserve - usage(keys).total)).data < keys
+
+    # Beside a far larger guest, long commands and large writes need the reserve.
+    budget.guest_bytes = ROOM_BYTES + limit_mb * MB // 16
+    assert budget.limits(usage(keys, ROOM_BYTES + MB)).data < keys
 
 
 class Machine:
