@@ -181,19 +181,25 @@ def test_rendered_manifests_keep_their_keys(kubeconfig: Path, tmp_path: Path) ->
         names = {"gossip.keys": "gossip", "member-password": "gossip", "password": "auth", "ca.crt": "tls"}
         return {key: reader.secret(name, key) for key, name in (names | {"tls.crt": "tls"}).items()}
 
-    def apply() -> str:
+    def have_jobs_succeeded() -> bool:
+        """Kubernetes deletes finished Jobs, and `kubectl wait` fails if one goes while it waits."""
+        jobs = json.loads(reader.kubectl("get", "jobs", "-o", "json"))["items"]
+        return all(job["status"].get("succeeded") for job in jobs)
+
+    def apply() -> set[str]:
+        """Returns the objects that it has created."""
         said = reader.types(*commands("kubernetes", "Argo CD and `helm template`"))
-        reader.kubectl("wait", "--for=condition=Complete", "jobs", "--all", "--timeout=50s")
+        wait_until(have_jobs_succeeded, "the Jobs' success", within_s=50, describe=reader.troubles)
         reader.wait_ready()
-        return said
+        return set(re.findall(r"(\S+) created", said))
 
     with closing(Reader(kubeconfig, tmp_path)) as reader:
         reader.adds_values("dropIn: true\nminReadySeconds: 1\nauth: {enabled: true}\ntls: {enabled: true}")
-        apply()
+        (job,) = (name for name in apply() if name.startswith("job."))
         before = keys()
         whole = reader.keys(*PLAIN, "--tls", "--insecure", "--no-auth-warning", "-a", before["password"])
 
-        assert "created" not in apply()
+        assert apply() <= {job}  # it runs again if Kubernetes has deleted it meanwhile
         reader.kubectl("delete", "pod", "cache-grapevine-0", "cache-grapevine-router-0")
         reader.wait_ready()
         assert keys() == before
