@@ -17,7 +17,7 @@ from node.commands.arguments import integer, shown, wrong_subcommand
 from node.commands.audit import user_rules
 from node.commands.command import list_names
 from node.commands.help import help_row
-from node.commands.removed import redirect_if_removed
+from node.commands.removed import unless_removed
 from node.commands.secret_arguments import all_from
 from node.context import process_of
 from node.engine.requests.authorization import selected_database
@@ -89,8 +89,7 @@ def _for_all_members(session: Session, change: Job, names: Sequence[str] = ()) -
             await users.wait_known(names)
         return reply
 
-    redirect_if_removed(session)
-    return node.cluster.background_jobs.start(session, job)
+    return node.cluster.background_jobs.start(session, unless_removed(session, job))
 
 
 def get_user(session: Session, args: list[bytes]) -> Reply:

@@ -13,7 +13,7 @@ from node.acl.rules import RuleError
 from node.cluster.spread_databases import objection, wanted_text
 from node.commands.arguments import shown
 from node.commands.configuration import change, get, pairs_of, set_error
-from node.commands.removed import redirect_if_removed
+from node.commands.removed import unless_removed
 from node.config.cluster_parameters import shared_parameter
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
@@ -179,8 +179,7 @@ def _start(session: Session, decide: Callable[[], Awaitable[Outcome]]) -> Reply:
             )
         return {address.encode(): why.encode() for address, why in sorted(outcome.unconfirmed.items())}
 
-    redirect_if_removed(session)
     member = process_of(session).cluster
     if member is None:
         raise CommandError("ERR this member is still starting: try again, or ask another one")
-    return member.background_jobs.start(session, job)
+    return member.background_jobs.start(session, unless_removed(session, job))

@@ -12,7 +12,7 @@ from gossip.follow_setting import FollowSetting
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import help_row
-from node.commands.removed import redirect_if_removed
+from node.commands.removed import redirect_if_removed, unless_removed
 from node.commands.secret_arguments import all_from
 from node.context import node_of
 from node.engine.requests.reply import NO_REPLY, CommandError, Reply
@@ -70,7 +70,7 @@ def start(session: Session, args: list[bytes]) -> Reply:
     job = partial(
         control.start, manager, setting, replaces=b"replace" in options, probes=b"nocheck" not in options
     )
-    return node_of(session).jobs.start(session, job)
+    return node_of(session).jobs.start(session, unless_removed(session, job))
 
 
 def _options(words: list[bytes]) -> dict[bytes, bytes]:
@@ -150,20 +150,20 @@ def _tickets(words: list[bytes]) -> list[str]:
 
 def ticket(session: Session, args: list[bytes]) -> Reply:
     job = partial(control.take_ticket, _manager(session, "replicaof"), *_tickets(args[1:]))
-    return node_of(session).jobs.start(session, job)
+    return node_of(session).jobs.start(session, unless_removed(session, job))
 
 
 def fence(session: Session, args: list[bytes]) -> Reply:
     manager, address = _manager(session, "replicaof"), _text(args[2], "the address")
-    return node_of(session).jobs.start(session, partial(control.fence, manager, address, _tickets(args[3:])))
+    job = partial(control.fence, manager, address, _tickets(args[3:]))
+    return node_of(session).jobs.start(session, unless_removed(session, job))
 
 
 def stop(session: Session, args: list[bytes]) -> Reply:
     force = [word.lower() for word in args[2:3]] == [b"force"]
     tickets = _tickets(args[2 + force :])
-    return node_of(session).jobs.start(
-        session, partial(control.stop, _manager(session, "replicaof"), force=force, tickets=tickets)
-    )
+    job = partial(control.stop, _manager(session, "replicaof"), force=force, tickets=tickets)
+    return node_of(session).jobs.start(session, unless_removed(session, job))
 
 
 def status(session: Session, _args: list[bytes]) -> Reply:

@@ -11,7 +11,7 @@ from client.resp import as_bytes
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown
 from node.commands.help import help_row
-from node.commands.removed import redirect_if_removed
+from node.commands.removed import redirect_if_removed, unless_removed
 from node.config.config_text import quote
 from node.config.namespace_definitions import (
     PREFIX_BYTES_MAX,
@@ -73,8 +73,7 @@ def _change(session: Session, edit: Edit, reply: Callable[[], Reply]) -> Reply:
         await node.namespaces.change_in_cluster(edit)
         return reply()
 
-    redirect_if_removed(session)
-    return node.cluster.background_jobs.start(session, job)
+    return node.cluster.background_jobs.start(session, unless_removed(session, job))
 
 
 def _list(session: Session, _args: list[bytes]) -> Reply:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from node.command_facts import NO_EVENT
 from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer
-from node.commands.removed import redirect_if_removed
+from node.commands.removed import unless_removed
 from node.context import process_of
 from node.engine.data.tag_metadata import invalidate, invalidated, invalidated_word
 from node.engine.requests.reply import OK, CommandError, Reply
@@ -48,8 +48,8 @@ def _invalidate(session: Session, args: list[bytes]) -> Reply:
     if member is None or member.tags is None or not session.engine.cluster:
         invalidate_here(session, tags, stale=stale)
         return OK
-    redirect_if_removed(session)
-    return member.background_jobs.start(session, partial(member.tags.invalidate, tags, stale=stale))
+    job = partial(member.tags.invalidate, tags, stale=stale)
+    return member.background_jobs.start(session, unless_removed(session, job))
 
 
 def _invalidated(session: Session, args: list[bytes]) -> Reply:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from client.connection import ConnectionLost, NoAnswer
 from client.resp import ErrorReply
+from node.commands.removed import unless_removed
 from node.engine.requests.reply import CommandError, Reply
 from node.engine.requests.steps import Steps
 from node.follow.slot_set import from_ranges
@@ -90,7 +91,7 @@ class FanOut:
             raise CommandError("ERR a search that needs other nodes cannot run inside MULTI or a script")
         if self._jobs.full:
             raise CommandError("TRYAGAIN too many searches are running on this node")
-        return self._jobs.start(session, job)
+        return self._jobs.start(session, unless_removed(session, job))
 
     def _alone(self, requests: list[ShardRequest], as_replica: bool, finish: Finish) -> Steps[Reply]:
         gatherings = []

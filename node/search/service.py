@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from msgspec.structs import replace
 
 from gossip.register import ChangeRefused, NoMajority
+from node.commands.removed import unless_removed
 from node.context import node_with
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.databases import read_refusal
@@ -134,7 +135,7 @@ class SearchService:
             await cluster.change(change)
             return OK
 
-        return cluster.jobs.start(session, job)
+        return cluster.jobs.start(session, unless_removed(session, job))
 
     def _decide(self, session: Session, cluster: ClusterCatalog, change: CatalogChange) -> Reply:
         """Replies after the vote. A transaction or script in a whole database cannot wait for that."""
@@ -149,7 +150,7 @@ class SearchService:
             await cluster.change(change)
             return OK
 
-        return cluster.jobs.start(session, job)
+        return cluster.jobs.start(session, unless_removed(session, job))
 
     def drop(self, session: Session, name: bytes, delete_keys: bool) -> Reply:
         """The index must exist. It is dropped after its keys, so a command that failed can be repeated."""
@@ -170,7 +171,7 @@ class SearchService:
             await cluster.change(dropping(definition))
             return OK
 
-        return cluster.jobs.start(session, job)
+        return cluster.jobs.start(session, unless_removed(session, job))
 
     def _drop_with_keys(self, definition: Definition) -> Steps[Reply]:
         indexes = self.indexes

@@ -1,6 +1,9 @@
 """Members that are removed for good, by the tools people have for it."""
 
+import os
+import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -81,3 +84,51 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
         wait_until(lambda port=port: listed(cluster, port) == {*kept, ids[first]})
     with cluster.client() as client:
         assert client.get("key:7") == b"7"
+
+
+# Each change of the whole cluster, then a question and the answer of a node that has the change.
+CHANGES = {
+    "GRAPEVINE CONFIG SET acllog-max-len 77": ("CONFIG GET acllog-max-len", "77"),
+    "GRAPEVINE CONFIG RESET slowlog-max-len": ("CONFIG GET slowlog-max-len", "128"),
+    "ACL SETUSER ann on": ("ACL USERS", "ann"),
+    "NAMESPACE SET pages PREFIX page:": ("NAMESPACE LIST", "pages"),
+    "FT.CREATE colours SCHEMA colour TAG": ("FT._LIST", "colours"),
+}
+
+
+def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(own_cluster: LocalCluster) -> None:
+    cluster = own_cluster
+    entry, silent, _ = sorted(address.port for address in cluster.primaries())
+    leaving = min(set(cluster.ports) - {address.port for address in cluster.primaries()})
+    leaving_id, silent_pid = my_id(cluster, leaving), cluster.pid(silent)
+    cluster.node(entry).execute_command("GRAPEVINE", "CONFIG", "SET", "slowlog-max-len", 99)
+    lines = [*CHANGES, "INVALIDATE GONE t"]
+
+    def is_waiting() -> bool:
+        return cluster.node(leaving).info("clients")["blocked_clients"] == len(lines)
+
+    # The commands wait for the silent primary, and the removal does not.
+    os.kill(silent_pid, signal.SIGSTOP)
+    try:
+        with ThreadPoolExecutor(len(lines)) as pool:
+            sent = {line: pool.submit(raw, leaving, line) for line in lines}
+            wait_until(lambda: is_waiting() or any(each.done() for each in sent.values()))
+            cluster.node(entry).execute_command("CLUSTER FORGET", leaving_id)
+        replies = {line: each.result()[0] for line, each in sent.items()}
+    finally:
+        os.kill(silent_pid, signal.SIGCONT)
+
+    def has(question: str, answer: str) -> bool:
+        return answer in str(cluster.node(entry).execute_command(*question.split()))
+
+    invalidation = replies.pop("INVALIDATE GONE t")
+    acknowledged = [line for line, reply in replies.items() if not reply.startswith("-")]
+
+    def lost() -> list[str]:
+        return [line for line in acknowledged if not has(*CHANGES[line])]
+
+    wait_until(lambda: not lost(), "the acknowledged changes", describe=lost)
+
+    # Only a failover could have let the invalidation reach the silent primary's shard.
+    silent_node = cluster.node(entry).execute_command("CLUSTER NODES")[f"127.0.0.1:{silent}"]
+    assert invalidation.startswith("-") or not silent_node["slots"]
