@@ -198,8 +198,8 @@ class AuditLog:
         write = self.begin(session, command, words)
 
         def on_outcome(reply: Reply) -> None:
-            if result := result_of(reply.text if isinstance(reply, Failure) else None):
-                write(result)
+            # A job that ends with a redirection may have run before this node was removed.
+            write(result_of(reply.text if isinstance(reply, Failure) else None) or UNCONFIRMED)
 
         notes = session.notes = session.notes or {}
         notes[OUTCOME_NOTE] = on_outcome

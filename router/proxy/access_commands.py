@@ -16,6 +16,7 @@ from node.acl.member_login import is_own
 from node.acl.users import DEFAULT, requirepass_rules
 from node.commands import acl
 from node.commands.configuration import pairs_of, set_error
+from node.commands.removed import as_member
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.config.redis_paths import absolute_path
@@ -102,7 +103,8 @@ async def set_password(router: ProcessContext, password: str, *, is_alone: bool)
     users = router.users.cluster
     assert users is not None
     try:
-        await users.set_user(DEFAULT, requirepass_rules(password))
+        with as_member(router):
+            await users.set_user(DEFAULT, requirepass_rules(password))
     except (ChangeRefused, NoMajority) as error:
         outcome = "failed" if is_alone else "changed the other parameters, but failed"
         raise CommandError(

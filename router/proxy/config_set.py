@@ -22,6 +22,7 @@ from gossip.register import ChangeRefused, NoMajority
 from node.cluster.settings import Objection
 from node.commands.arguments import shown
 from node.commands.configuration import pairs_of, set_error
+from node.commands.removed import as_member
 from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_values
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
@@ -85,7 +86,8 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
             await _set_for(router, identity, own)
         await keep_for_restarts(router.config, files)
         if shared := list(filter(_is_shared, pairs)):
-            refusal = (await router.settings.set(shared)).refusal
+            with as_member(router):
+                refusal = (await router.settings.set(shared)).refusal
             if refusal is not None:
                 raise refusal
     except SetError as error:
@@ -121,7 +123,9 @@ async def set_databases(router: ProcessContext, words: Sequence[bytes]) -> None:
     """Lets the cluster decide such a CONFIG SET. Raises CommandError if it refuses."""
     assert router.settings is not None
     try:
-        if (refusal := (await router.settings.set(pairs_of(words[2:]))).refusal) is not None:
+        with as_member(router):
+            refusal = (await router.settings.set(pairs_of(words[2:]))).refusal
+        if refusal is not None:
             raise refusal
     except SetError as error:
         raise set_error(error) from None

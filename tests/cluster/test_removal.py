@@ -121,6 +121,8 @@ def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(own_cluste
     def has(question: str, answer: str) -> bool:
         return answer in str(cluster.node(entry).execute_command(*question.split()))
 
+    assert all(reply.startswith(("-MOVED 0 ", "+OK", "*")) for reply in replies.values()), replies
+    assert "ann" in str(cluster.node(leaving).execute_command("AUDITLOG", "GET"))
     invalidation = replies.pop("INVALIDATE GONE t")
     acknowledged = [line for line, reply in replies.items() if not reply.startswith("-")]
 
@@ -132,3 +134,12 @@ def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(own_cluste
     # Only a failover could have let the invalidation reach the silent primary's shard.
     silent_node = cluster.node(entry).execute_command("CLUSTER NODES")[f"127.0.0.1:{silent}"]
     assert invalidation.startswith("-") or not silent_node["slots"]
+
+
+def test_a_removed_router_acknowledges_no_setting_of_the_cluster(own_cluster: LocalCluster) -> None:
+    cluster = own_cluster
+    cluster.node(cluster.port).execute_command("CLUSTER FORGET", my_id(cluster, cluster.router_port))
+    wait_until(lambda: raw(cluster.router_port, "ACL DELUSER nobody")[0].startswith("-MOVED "))
+
+    for setting in ("requirepass another", "spread-databases 4", "acllog-max-len 77"):
+        assert "this router was removed" in raw(cluster.proxy_port, f"CONFIG SET {setting}")[0], setting
