@@ -281,14 +281,21 @@ def fail(cluster, prometheus):
     def replicas():
         return sorted(nodes.keys() - {each.port for each in cluster.primaries()})
 
+    def fail_over_each_shard():
+        successors = replicas()
+        for port in successors:
+            nodes[port].execute_command("CLUSTER", "FAILOVER")
+        wait_until(lambda: set(replicas()).isdisjoint(successors), within_s=60, describe=replicas)
+
+        # The alarm counts the changes between scrapes, so Prometheus must see each epoch at both copies.
+        epochs = sum(nodes[port].info("cluster")["grapevine_shard_epoch"] for port in successors)
+        prometheus.wait_for("sum(grapevine_shard_epoch)", [2 * epochs])
+        prometheus.wait_for(f"sum({panel('Failovers')})", [epochs])
+
     with prometheus.expecting("FailsOverOften"):
-        epochs = f"sum({panel('Failovers')})"
         for _ in range(4):
             prometheus.wait_for(panel("Copies in sync, by shard"), [2, 2, 2])
-            (before,) = prometheus.values(epochs)
-            for port in replicas():
-                nodes[port].execute_command("CLUSTER", "FAILOVER")
-            prometheus.wait_for(f"sum(grapevine_shard_epoch) >= bool {2 * (before + 3)}", [1])
+            fail_over_each_shard()
     with prometheus.expecting("TierFailed"):
         port = cluster.primaries()[0].port
         os.truncate(cluster.directory / f"node-{port}" / "tier" / FILE_NAME, 0)
