@@ -14,8 +14,8 @@ NODE = (
     *("kinds/change.py", "databases.py", "slot_databases.py", "command_facts.py", "command_table.py"),
     *("network", "acl", "recorders", "engine_factory.py", "namespaces", "snapshots", "shard_state.py"),
     *("replication", "persistence", "memory", "tiering", "slots", "cluster", "backups", "follow"),
-    *("lifecycle", "context.py", "kinds", "search", "search_hooks.py", "memcached", "monitoring", "commands"),
-    *("apply_config.py", "server.py", "__main__.py"),
+    *("lifecycle", "context.py", "removed.py", "kinds", "search", "search_hooks.py", "memcached"),
+    *("monitoring", "commands", "apply_config.py", "server.py", "__main__.py"),
 )
 ORDER = (
     *("gossip", "node/__init__.py", "node/engine", "client"),

@@ -17,12 +17,12 @@ from node.commands.arguments import integer, shown, wrong_subcommand
 from node.commands.audit import user_rules
 from node.commands.command import list_names
 from node.commands.help import help_row
-from node.commands.removed import unless_removed
 from node.commands.secret_arguments import all_from
 from node.context import process_of
 from node.engine.requests.authorization import selected_database
 from node.engine.requests.reply import OK, CommandError, Reply, SetReply
 from node.engine.requests.steps import Steps, in_slices
+from node.removed import unless_removed
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -13,7 +13,6 @@ from node.acl.rules import RuleError
 from node.cluster.spread_databases import objection, wanted_text
 from node.commands.arguments import shown
 from node.commands.configuration import change, get, pairs_of, set_error
-from node.commands.removed import unless_removed
 from node.config.cluster_parameters import shared_parameter
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
@@ -21,6 +20,7 @@ from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import CommandError, Reply
+from node.removed import unless_removed
 
 if TYPE_CHECKING:
     from node.cluster.settings import ClusterSettings, Outcome

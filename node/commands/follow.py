@@ -12,13 +12,13 @@ from gossip.follow_setting import FollowSetting
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.help import help_row
-from node.commands.removed import redirect_if_removed, unless_removed
 from node.commands.secret_arguments import all_from
 from node.context import node_of
 from node.engine.requests.reply import NO_REPLY, CommandError, Reply
 from node.engine.structures.foreign_types import parse_types
 from node.follow import control
 from node.follow.credentials import seal
+from node.removed import redirect_if_removed, unless_removed
 from node.replication.actions import Position
 
 if TYPE_CHECKING:

@@ -11,7 +11,6 @@ from client.resp import as_bytes
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown
 from node.commands.help import help_row
-from node.commands.removed import redirect_if_removed, unless_removed
 from node.config.config_text import quote
 from node.config.namespace_definitions import (
     PREFIX_BYTES_MAX,
@@ -24,6 +23,7 @@ from node.config.parameter_kinds import BadValue
 from node.context import node_of
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.namespaces.statistics import statistics
+from node.removed import redirect_if_removed, unless_removed
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -7,7 +7,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Final, cast
 
 from node.command_table import command
-from node.commands.removed import redirect_if_removed
+from node.removed import redirect_if_removed
 
 if TYPE_CHECKING:
     from node.command_table import Handler

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 from node.command_facts import NO_EVENT
 from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer
-from node.commands.removed import unless_removed
 from node.context import process_of
 from node.engine.data.tag_metadata import invalidate, invalidated, invalidated_word
 from node.engine.requests.reply import OK, CommandError, Reply
+from node.removed import unless_removed
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from client.connection import ConnectionLost, NoAnswer
 from client.resp import ErrorReply
-from node.commands.removed import unless_removed
 from node.engine.requests.reply import CommandError, Reply
 from node.engine.requests.steps import Steps
 from node.follow.slot_set import from_ranges
 from node.halting import run_as_request
 from node.network.endpoints import member_address
+from node.removed import unless_removed
 from node.search.gathering import Gathering, ShardAnswer, ShardRequest, encode_request, unpack
 from node.search.node_indexes import timed_out
 

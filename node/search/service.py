@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Final, Literal
 from msgspec.structs import replace
 
 from gossip.register import ChangeRefused, NoMajority
-from node.commands.removed import unless_removed
 from node.context import node_with
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.databases import read_refusal
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.requests.steps import Steps
 from node.engine.structures.whole_databases import prefix_of
+from node.removed import unless_removed
 from node.search.catalog import (
     Catalog,
     CatalogChange,

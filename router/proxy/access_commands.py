@@ -16,13 +16,13 @@ from node.acl.member_login import is_own
 from node.acl.users import DEFAULT, requirepass_rules
 from node.commands import acl
 from node.commands.configuration import pairs_of, set_error
-from node.commands.removed import as_member
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.config.redis_paths import absolute_path
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError, Reply
+from node.removed import as_member
 from router.conf_record import TLS_FILES
 from router.proxy.config_set import set_everywhere
 from router.proxy.hidden_cluster import hides_cluster

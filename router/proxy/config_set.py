@@ -22,7 +22,6 @@ from gossip.register import ChangeRefused, NoMajority
 from node.cluster.settings import Objection
 from node.commands.arguments import shown
 from node.commands.configuration import pairs_of, set_error
-from node.commands.removed import as_member
 from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_values
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
@@ -32,6 +31,7 @@ from node.databases import SETTING
 from node.engine.proxy.transactions import GUARDS
 from node.engine.requests.reply import CommandError
 from node.network.endpoints import member_address
+from node.removed import as_member
 from router.conf_record import TLS_FILES
 from router.proxy.server_config import keep_for_restarts
 
