@@ -44,6 +44,7 @@ REDIRECTS_MAX: Final = 5
 NO_CLUSTER: Final = "ERR This instance has cluster support disabled"
 _CLUSTER: Final = re.compile(rb"\*\d+\r\n\$7\r\ncluster\r\n", re.IGNORECASE)
 # Errors that a server gives before it executes anything. An error that is not listed counts as unknown.
+# This holds for commands with keys. The voters may decide a change of the whole cluster despite its error.
 REFUSALS: Final = frozenset(
     {
         "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "READONLY", "MASTERDOWN",
