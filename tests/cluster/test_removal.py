@@ -96,13 +96,36 @@ CHANGES = {
 }
 
 
-def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(own_cluster: LocalCluster) -> None:
+def forget_in_absence(cluster: LocalCluster, entry: int, leaving: int, silent_pid: int) -> None:
+    """The node is paused, and counts as dead when it is removed. The silent primary comes back meanwhile."""
+    leaving_id, leaving_pid = my_id(cluster, leaving), cluster.pid(leaving)
+
+    def flags() -> list[str]:
+        nodes = cluster.node(entry).execute_command("CLUSTER NODES")
+        return nodes[f"127.0.0.1:{leaving}"]["flags"].split(",")
+
+    os.kill(leaving_pid, signal.SIGSTOP)
+    try:
+        os.kill(silent_pid, signal.SIGCONT)
+        wait_until(lambda: "fail" in flags())
+        cluster.node(entry).execute_command("CLUSTER FORGET", leaving_id)
+    finally:
+        os.kill(leaving_pid, signal.SIGCONT)
+
+
+@pytest.mark.parametrize("is_absent", [False, True], ids=["running", "absent"])
+def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(
+    own_cluster: LocalCluster, is_absent: bool
+) -> None:
     cluster = own_cluster
     entry, silent, _ = sorted(address.port for address in cluster.primaries())
     leaving = min(set(cluster.ports) - {address.port for address in cluster.primaries()})
     leaving_id, silent_pid = my_id(cluster, leaving), cluster.pid(silent)
     cluster.node(entry).execute_command("GRAPEVINE", "CONFIG", "SET", "slowlog-max-len", 99)
     lines = [*CHANGES, "INVALIDATE GONE t"]
+    tagged = [f"key:{number}" for number in range(30)]
+    for key in tagged:
+        assert raw(cluster.proxy_port, f"SET {key} value TAGS 1 t") == ["+OK"]
 
     def is_waiting() -> bool:
         return cluster.node(leaving).info("clients")["blocked_clients"] == len(lines)
@@ -113,7 +136,10 @@ def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(own_cluste
         with ThreadPoolExecutor(len(lines)) as pool:
             sent = {line: pool.submit(raw, leaving, line) for line in lines}
             wait_until(lambda: is_waiting() or any(each.done() for each in sent.values()))
-            cluster.node(entry).execute_command("CLUSTER FORGET", leaving_id)
+            if is_absent:
+                forget_in_absence(cluster, entry, leaving, silent_pid)
+            else:
+                cluster.node(entry).execute_command("CLUSTER FORGET", leaving_id)
         replies = {line: each.result()[0] for line, each in sent.items()}
     finally:
         os.kill(silent_pid, signal.SIGCONT)
@@ -121,8 +147,12 @@ def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(own_cluste
     def has(question: str, answer: str) -> bool:
         return answer in str(cluster.node(entry).execute_command(*question.split()))
 
-    assert all(reply.startswith(("-MOVED 0 ", "+OK", "*")) for reply in replies.values()), replies
-    assert "ann" in str(cluster.node(leaving).execute_command("AUDITLOG", "GET"))
+    error = "-CLUSTERDOWN " if is_absent else "-MOVED 0 "
+    assert all(reply.startswith((error, "+OK", "*")) for reply in replies.values()), replies
+    audited = {text: result for *_, result, text in cluster.node(leaving).execute_command("AUDITLOG", "GET")}
+    is_confirmed = replies["ACL SETUSER ann on"] == "+OK"
+    assert audited[b"ACL SETUSER ann on"] == (b"ok" if is_confirmed else b"unconfirmed")
+
     invalidation = replies.pop("INVALIDATE GONE t")
     acknowledged = [line for line, reply in replies.items() if not reply.startswith("-")]
 
@@ -131,9 +161,8 @@ def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(own_cluste
 
     wait_until(lambda: not lost(), "the acknowledged changes", describe=lost)
 
-    # Only a failover could have let the invalidation reach the silent primary's shard.
-    silent_node = cluster.node(entry).execute_command("CLUSTER NODES")[f"127.0.0.1:{silent}"]
-    assert invalidation.startswith("-") or not silent_node["slots"]
+    if invalidation == "+OK":
+        assert cluster.node(cluster.proxy_port).exists(*tagged) == 0
 
 
 def test_a_removed_router_acknowledges_no_setting_of_the_cluster(own_cluster: LocalCluster) -> None:
