@@ -33,24 +33,25 @@ def redirect_if_removed(session: Session) -> None:
             raise CommandError(f"MOVED {first} {address.decode()}")
 
 
-def unless_removed(session: Session, job: Job) -> Job:
+def unless_removed(session: Session, job: Job, *, is_repeatable: bool = True) -> Job:
     """`job` for a command about the whole cluster. It fails if this node leaves the cluster before its end.
 
     A removed node wins every vote alone and has no other shard to ask, so what the job reports may be true
-    only here. The cluster may also have decided the change just before, and then the client repeats it.
+    only here. But the cluster may also have decided the change just before.
 
+    Args:
+        is_repeatable: a second run does no harm, so the job may end with MOVED, which clients follow unasked.
     Raises:
         CommandError: MOVED, if the node is removed already.
     """
     redirect_if_removed(session)
-    cluster_id = _cluster_id(session)
+    process = process_of(session)
+    cluster_id = _cluster_id(process)
 
     def check_membership() -> None:
-        redirect_if_removed(session)
-        if _cluster_id(session) != cluster_id:  # a node that was removed in its absence has no slot map
-            raise CommandError(
-                "CLUSTERDOWN this node has left its cluster, so the outcome is unknown: ask another node"
-            )
+        if is_repeatable:
+            redirect_if_removed(session)
+        _check_still_in(process, cluster_id)
 
     async def checked() -> Reply:
         try:
@@ -65,23 +66,34 @@ def unless_removed(session: Session, job: Job) -> Job:
     return checked
 
 
-def _cluster_id(session: Session) -> str | None:
-    member = process_of(session).cluster
-    return None if member is None else member.service.core.cluster_id
-
-
 @contextmanager
 def as_member(router: ProcessContext) -> Iterator[None]:
-    """For a vote on behalf of a proxy's client, which follows no redirection.
+    """For a change of the whole cluster on behalf of a proxy's client, which follows no redirection.
 
     Raises:
-        ChangeRefused: the router was removed before or during the block.
+        CommandError: the router was removed before or during the block.
     """
+    if router.cluster is not None and router.cluster.health.is_removed:
+        raise CommandError("ERR this router was removed from its cluster: send the command to another one")
 
-    def check_membership() -> None:
-        if router.cluster is not None and router.cluster.health.only_redirects:
-            raise ChangeRefused("this router was removed from its cluster: repeat the command at another one")
-
-    check_membership()
+    cluster_id = _cluster_id(router)
     yield
-    check_membership()
+    _check_still_in(router, cluster_id)
+
+
+def _cluster_id(process: ProcessContext) -> str | None:
+    return None if process.cluster is None else process.cluster.service.core.cluster_id
+
+
+def _check_still_in(process: ProcessContext, cluster_id: str | None) -> None:
+    """Raises CommandError if the member has left that cluster. A recovery only gives the cluster a new id."""
+    member = process.cluster
+    if member is None:
+        return
+
+    recovery = member.topology.recovery
+    own_ids = (_cluster_id(process), *(recovery.predecessors if recovery else ()))
+    if member.health.only_redirects or cluster_id not in own_ids:
+        raise CommandError(
+            "CLUSTERDOWN this member has left its cluster, so the outcome is unknown: ask another one"
+        )

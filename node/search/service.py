@@ -135,7 +135,7 @@ class SearchService:
             await cluster.change(change)
             return OK
 
-        return cluster.jobs.start(session, unless_removed(session, job))
+        return cluster.jobs.start(session, unless_removed(session, job, is_repeatable=False))
 
     def _decide(self, session: Session, cluster: ClusterCatalog, change: CatalogChange) -> Reply:
         """Replies after the vote. A transaction or script in a whole database cannot wait for that."""
@@ -150,7 +150,7 @@ class SearchService:
             await cluster.change(change)
             return OK
 
-        return cluster.jobs.start(session, unless_removed(session, job))
+        return cluster.jobs.start(session, unless_removed(session, job, is_repeatable=False))
 
     def drop(self, session: Session, name: bytes, delete_keys: bool) -> Reply:
         """The index must exist. It is dropped after its keys, so a command that failed can be repeated."""
@@ -171,7 +171,7 @@ class SearchService:
             await cluster.change(dropping(definition))
             return OK
 
-        return cluster.jobs.start(session, unless_removed(session, job))
+        return cluster.jobs.start(session, unless_removed(session, job, is_repeatable=False))
 
     def _drop_with_keys(self, definition: Definition) -> Steps[Reply]:
         indexes = self.indexes

@@ -22,7 +22,6 @@ from node.config.redis_paths import absolute_path
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError, Reply
-from node.removed import as_member
 from router.conf_record import TLS_FILES
 from router.proxy.config_set import set_everywhere
 from router.proxy.hidden_cluster import hides_cluster
@@ -103,8 +102,7 @@ async def set_password(router: ProcessContext, password: str, *, is_alone: bool)
     users = router.users.cluster
     assert users is not None
     try:
-        with as_member(router):
-            await users.set_user(DEFAULT, requirepass_rules(password))
+        await users.set_user(DEFAULT, requirepass_rules(password))
     except (ChangeRefused, NoMajority) as error:
         outcome = "failed" if is_alone else "changed the other parameters, but failed"
         raise CommandError(

@@ -22,6 +22,7 @@ from node.engine.requests.reply import CommandError
 from node.engine.scripts.shard_scripts import KEPT
 from node.engine.sockets.pump import Pump
 from node.engine.structures.whole_databases import home_of
+from node.removed import as_member
 from router.proxy import access_commands, config_set, fan_out, namespaces, search
 from router.proxy.attempts import timed_out
 from router.proxy.batches import items_of
@@ -211,10 +212,11 @@ class AllPrimaries:
         self, client: Client, links: NodeConnections, words: list[bytes], first: FirstReply | None
     ) -> bytes:
         router = process_of(client)
-        words, password = await access_commands.without_logins(client, words)
-        reply = await self._set_parameters(client, links, words, first) if words[2:] else b"+OK\r\n"
-        if password is not None and reply == b"+OK\r\n":
-            await access_commands.set_password(router, password, is_alone=not words[2:])
+        with as_member(router):
+            words, password = await access_commands.without_logins(client, words)
+            reply = await self._set_parameters(client, links, words, first) if words[2:] else b"+OK\r\n"
+            if password is not None and reply == b"+OK\r\n":
+                await access_commands.set_password(router, password, is_alone=not words[2:])
         return reply
 
     async def _set_parameters(

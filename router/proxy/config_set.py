@@ -31,7 +31,6 @@ from node.databases import SETTING
 from node.engine.proxy.transactions import GUARDS
 from node.engine.requests.reply import CommandError
 from node.network.endpoints import member_address
-from node.removed import as_member
 from router.conf_record import TLS_FILES
 from router.proxy.server_config import keep_for_restarts
 
@@ -86,8 +85,7 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
             await _set_for(router, identity, own)
         await keep_for_restarts(router.config, files)
         if shared := list(filter(_is_shared, pairs)):
-            with as_member(router):
-                refusal = (await router.settings.set(shared)).refusal
+            refusal = (await router.settings.set(shared)).refusal
             if refusal is not None:
                 raise refusal
     except SetError as error:
@@ -123,9 +121,7 @@ async def set_databases(router: ProcessContext, words: Sequence[bytes]) -> None:
     """Lets the cluster decide such a CONFIG SET. Raises CommandError if it refuses."""
     assert router.settings is not None
     try:
-        with as_member(router):
-            refusal = (await router.settings.set(pairs_of(words[2:]))).refusal
-        if refusal is not None:
+        if (refusal := (await router.settings.set(pairs_of(words[2:]))).refusal) is not None:
             raise refusal
     except SetError as error:
         raise set_error(error) from None

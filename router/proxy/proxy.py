@@ -8,7 +8,7 @@ a request about the connection     the router's own engine answers it
 share, and a node answers each in order. So an attempt ends in one of three ways. It is *answered*. It is
 *refused* (MOVED, TRYAGAIN and the like), and has not run. Or it is *lost* with its connection, and may have
 run. The router's slot map may be old. Real clients time out, close, and send their requests again.
-Only a change of the whole cluster, such as FT.CREATE, can be refused and still have run (node/removed.py).
+Only a change of the whole cluster, such as INVALIDATE, can be refused and still have run (node/removed.py).
 
 **The invariants.** Each names the tests that check it. docs/reference/proxy.md has their limits, and
 node/cluster/election.py says what a failover does to acknowledged writes.

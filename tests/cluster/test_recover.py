@@ -4,7 +4,9 @@ import io
 import json
 import secrets
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -49,8 +51,8 @@ class Operator:
         return code, "".join(self._capsys.readouterr())
 
 
-def interrupted_recovery(cluster: LocalCluster, port: int) -> None:
-    """What a command leaves behind that is killed after its first order."""
+def planned_recovery(cluster: LocalCluster, port: int):
+    """The survey and the plan, as soon as the survivors allow one."""
 
     def planned():
         found = survey(port)
@@ -59,7 +61,12 @@ def interrupted_recovery(cluster: LocalCluster, port: int) -> None:
         except RecoveryUnclear:
             return None
 
-    found, plan = wait_until(planned, "a plan", within_s=WITHIN_S, describe=cluster.logs)
+    return wait_until(planned, "a plan", within_s=WITHIN_S, describe=cluster.logs)
+
+
+def interrupted_recovery(cluster: LocalCluster, port: int) -> None:
+    """What a command leaves behind that is killed after its first order."""
+    found, plan = planned_recovery(cluster, port)
     first = found.addresses[plan.targets[0].id].port
     assert ask(first, "CLUSTER", "RECOVERY", "APPLY", plan.order.encode()) == b"OK"
 
@@ -200,3 +207,21 @@ def test_a_group_recovers_from_the_disk_of_its_primary(tmp_path: Path, capsys) -
         assert ask(port, "GET", "kept", db=3) == b"1"
     with process(*words, "--set", "replication-group=yes", "--set", "write-quorum=1", log=tmp_path / "log"):
         assert eventually(lambda: ask(port, "INCR", "kept", db=3), "it serves after a restart") == 2
+
+
+@pytest.mark.long
+def test_a_command_waits_through_a_recovery(tmp_path: Path) -> None:
+    """The recovery gives the cluster a new id, which a member must not take for its own removal."""
+    with running_cluster(tmp_path, shards=2, replicas=2, restart=False) as cluster:
+        survivors = first, _ = choose_survivors(cluster)
+        kill(cluster.directory, set(cluster.ports) - set(survivors))
+        found, plan = planned_recovery(cluster, first)
+
+        with ThreadPoolExecutor(1) as pool:
+            sent = pool.submit(raw, first, "INVALIDATE GONE t")
+            wait_until(lambda: sent.done() or "invalidate" in str(ask(first, "CLIENT LIST")))
+            for at, target in enumerate(plan.targets):
+                order = replace(plan.order, begun=at > 0).encode()
+                assert ask(found.addresses[target.id].port, "CLUSTER", "RECOVERY", "APPLY", order) == b"OK"
+
+        assert sent.result() == ["+OK"]

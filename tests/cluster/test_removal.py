@@ -97,7 +97,7 @@ CHANGES = {
 
 
 def forget_in_absence(cluster: LocalCluster, entry: int, leaving: int, silent_pid: int) -> None:
-    """The node is paused, and counts as dead when it is removed. The silent primary comes back meanwhile."""
+    """The member is paused, and counts as dead when it is removed. The silent node resumes meanwhile."""
     leaving_id, leaving_pid = my_id(cluster, leaving), cluster.pid(leaving)
 
     def flags() -> list[str]:
@@ -147,8 +147,11 @@ def test_a_node_acknowledges_no_change_that_its_removal_has_overtaken(
     def has(question: str, answer: str) -> bool:
         return answer in str(cluster.node(entry).execute_command(*question.split()))
 
-    error = "-CLUSTERDOWN " if is_absent else "-MOVED 0 "
-    assert all(reply.startswith((error, "+OK", "*")) for reply in replies.values()), replies
+    for line, reply in replies.items():
+        # Clients and the proxy follow MOVED, and a second FT.CREATE could find the index of the first.
+        error = "-CLUSTERDOWN " if is_absent or line.startswith("FT.") else "-MOVED 0 "
+        assert reply.startswith((error, "+OK", "*")), replies
+
     audited = {text: result for *_, result, text in cluster.node(leaving).execute_command("AUDITLOG", "GET")}
     is_confirmed = replies["ACL SETUSER ann on"] == "+OK"
     assert audited[b"ACL SETUSER ann on"] == (b"ok" if is_confirmed else b"unconfirmed")
@@ -170,5 +173,42 @@ def test_a_removed_router_acknowledges_no_setting_of_the_cluster(own_cluster: Lo
     cluster.node(cluster.port).execute_command("CLUSTER FORGET", my_id(cluster, cluster.router_port))
     wait_until(lambda: raw(cluster.router_port, "ACL DELUSER nobody")[0].startswith("-MOVED "))
 
-    for setting in ("requirepass another", "spread-databases 4", "acllog-max-len 77"):
-        assert "this router was removed" in raw(cluster.proxy_port, f"CONFIG SET {setting}")[0], setting
+    settings = {
+        "requirepass": "another",
+        "spread-databases": "4",
+        "maxmemory-policy": "allkeys-random",
+        "cluster-allow": "127.0.0.0/8",
+        "masterauth": "another",
+    }
+
+    def values() -> list[dict[str, str]]:
+        return [cluster.node(port).config_get(*settings) for port in cluster.ports]
+
+    before = values()
+    for name, value in settings.items():
+        assert "this router was removed" in raw(cluster.proxy_port, f"CONFIG SET {name} {value}")[0], name
+    assert values() == before
+
+
+def test_a_router_acknowledges_no_setting_that_its_removal_has_overtaken(own_cluster: LocalCluster) -> None:
+    cluster = own_cluster
+    entry = min(address.port for address in cluster.primaries())
+    silent_pid = cluster.pid(min(set(cluster.ports) - {address.port for address in cluster.primaries()}))
+
+    def has_reached_the_primaries() -> bool:
+        return cluster.node(entry).config_get("cluster-allow")["cluster-allow"] == "127.0.0.0/8"
+
+    # The router waits for the silent replica, and only then asks the voters for the other parameter.
+    os.kill(silent_pid, signal.SIGSTOP)
+    try:
+        with ThreadPoolExecutor(1) as pool:
+            line = "CONFIG SET cluster-allow 127.0.0.0/8 acllog-max-len 77"
+            sent = pool.submit(raw, cluster.proxy_port, line)
+            wait_until(has_reached_the_primaries)
+            cluster.node(entry).execute_command("CLUSTER FORGET", my_id(cluster, cluster.router_port))
+            wait_until(lambda: raw(cluster.router_port, "ACL DELUSER nobody")[0].startswith("-MOVED "))
+            os.kill(silent_pid, signal.SIGCONT)
+    finally:
+        os.kill(silent_pid, signal.SIGCONT)
+
+    assert sent.result()[0].startswith("-"), sent.result()
