@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from gossip.register import ChangeRefused
 from node.context import process_of
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from node.context import ProcessContext
     from node.engine.requests.session import Session
     from node.network.background_jobs import Job
+
+HAS_LEFT: Final = "CLUSTERDOWN this member has left its cluster, so the outcome is unknown: ask another one"
 
 
 def redirect_if_removed(session: Session) -> None:
@@ -71,10 +73,14 @@ def as_member(router: ProcessContext) -> Iterator[None]:
     """For a change of the whole cluster on behalf of a proxy's client, which follows no redirection.
 
     Raises:
-        CommandError: the router was removed before or during the block.
+        CommandError: the router has not joined yet, or was removed before or during the block.
     """
-    if router.cluster is not None and router.cluster.health.is_removed:
-        raise CommandError("ERR this router was removed from its cluster: send the command to another one")
+    member = router.cluster
+    assert member is not None
+    if member.health.is_removed:
+        raise CommandError(HAS_LEFT)  # not a plain refusal: a transaction has changed one shard already
+    if member.service.seeds and len(member.topology.members) == 1:
+        raise CommandError("CLUSTERDOWN this router has not joined its cluster yet: try again")
 
     cluster_id = _cluster_id(router)
     yield
@@ -94,6 +100,4 @@ def _check_still_in(process: ProcessContext, cluster_id: str | None) -> None:
     recovery = member.topology.recovery
     own_ids = (_cluster_id(process), *(recovery.predecessors if recovery else ()))
     if member.health.only_redirects or cluster_id not in own_ids:
-        raise CommandError(
-            "CLUSTERDOWN this member has left its cluster, so the outcome is unknown: ask another one"
-        )
+        raise CommandError(HAS_LEFT)

@@ -22,6 +22,7 @@ from node.config.redis_paths import absolute_path
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
 from node.engine.requests.reply import CommandError, Reply
+from node.removed import as_member
 from router.conf_record import TLS_FILES
 from router.proxy.config_set import set_everywhere
 from router.proxy.hidden_cluster import hides_cluster
@@ -102,7 +103,8 @@ async def set_password(router: ProcessContext, password: str, *, is_alone: bool)
     users = router.users.cluster
     assert users is not None
     try:
-        await users.set_user(DEFAULT, requirepass_rules(password))
+        with as_member(router):  # the launcher must not keep a password that only this router has voted for
+            await users.set_user(DEFAULT, requirepass_rules(password))
     except (ChangeRefused, NoMajority) as error:
         outcome = "failed" if is_alone else "changed the other parameters, but failed"
         raise CommandError(

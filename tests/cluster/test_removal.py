@@ -4,11 +4,15 @@ import os
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
-from tests.cluster.access import cli_options
-from tests.cluster.local import LocalCluster, raw
+from client.ports import free_ports
+from node.removed import HAS_LEFT
+from tests.cluster.access import cli_options, connect, open_socket
+from tests.cluster.local import LocalCluster, process, raw, running_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -186,29 +190,53 @@ def test_a_removed_router_acknowledges_no_setting_of_the_cluster(own_cluster: Lo
 
     before = values()
     for name, value in settings.items():
-        assert "this router was removed" in raw(cluster.proxy_port, f"CONFIG SET {name} {value}")[0], name
+        assert raw(cluster.proxy_port, f"CONFIG SET {name} {value}") == [f"-{HAS_LEFT}"], name
     assert values() == before
 
 
-def test_a_router_acknowledges_no_setting_that_its_removal_has_overtaken(own_cluster: LocalCluster) -> None:
-    cluster = own_cluster
-    entry = min(address.port for address in cluster.primaries())
-    silent_pid = cluster.pid(min(set(cluster.ports) - {address.port for address in cluster.primaries()}))
+@pytest.mark.parametrize("name", ["acllog-max-len", "requirepass"])
+def test_a_router_keeps_no_setting_that_its_removal_has_overtaken(tmp_path: Path, name: str) -> None:
+    value = "770077007"
+    with running_cluster(tmp_path, secured=False) as cluster, open_socket(cluster.proxy_port) as client:
+        primaries = {address.port for address in cluster.primaries()}
+        entry, router_id = cluster.node(min(primaries)), my_id(cluster, cluster.router_port)
+        silent_pid = cluster.pid(min(set(cluster.ports) - primaries))
 
-    def has_reached_the_primaries() -> bool:
-        return cluster.node(entry).config_get("cluster-allow")["cluster-allow"] == "127.0.0.0/8"
-
-    # The router waits for the silent replica, and only then asks the voters for the other parameter.
-    os.kill(silent_pid, signal.SIGSTOP)
-    try:
-        with ThreadPoolExecutor(1) as pool:
-            line = "CONFIG SET cluster-allow 127.0.0.0/8 acllog-max-len 77"
-            sent = pool.submit(raw, cluster.proxy_port, line)
-            wait_until(has_reached_the_primaries)
-            cluster.node(entry).execute_command("CLUSTER FORGET", my_id(cluster, cluster.router_port))
-            wait_until(lambda: raw(cluster.router_port, "ACL DELUSER nobody")[0].startswith("-MOVED "))
+        # Before the vote, the router waits some seconds for the silent replica's objections.
+        os.kill(silent_pid, signal.SIGSTOP)
+        try:
+            client.sendall(f"CONFIG SET {name} {value}\r\n".encode())
+            entry.execute_command("CLUSTER FORGET", router_id)
+            reply = client.recv(1024).decode().rstrip()
+        finally:
             os.kill(silent_pid, signal.SIGCONT)
-    finally:
-        os.kill(silent_pid, signal.SIGCONT)
 
-    assert sent.result()[0].startswith("-"), sent.result()
+        if reply == "+OK":  # on a busy machine, the command can end before the removal
+            for port in cluster.ports:
+                wait_until(lambda port=port: has_setting(port, name, value))
+        else:
+            assert reply == f"-{HAS_LEFT}"
+            is_kept = value in (tmp_path / "cluster.json").read_text()
+            assert not is_kept or has_setting(min(primaries), name, value)
+
+
+def has_setting(port: int, name: str, value: str) -> bool:
+    if name == "requirepass":
+        return raw(port, "PING")[0].startswith("-NOAUTH")
+    with connect(port) as client:
+        return client.config_get(name) == {name: value}
+
+
+def test_a_router_acknowledges_no_setting_before_it_has_joined(tmp_path: Path) -> None:
+    port, absent_seed = free_ports(2)
+    words = ("router", "--port", str(port), "--join", f"127.0.0.1:{absent_seed}", "--dir", str(tmp_path))
+
+    def is_listening() -> bool:
+        with suppress(OSError):
+            return bool(raw(port, "PING"))
+        return False
+
+    with process(*words, "--set", "router-mode=proxy", "--set", "router-proxy-port=0", log=tmp_path / "log"):
+        wait_until(is_listening)
+        for setting in ("spread-databases 4", "requirepass another"):
+            assert "has not joined" in raw(port, f"CONFIG SET {setting}")[0], setting
