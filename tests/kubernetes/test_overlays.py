@@ -28,10 +28,12 @@ def test_from_an_empty_namespace_to_the_first_set(namespace: Namespace) -> None:
     namespace.make_secret()
     namespace.apply()
     namespace.wait_ready()
-    assert "OK" in namespace.kubectl(
-        "run", "-i", "--rm", "shell", "--image=redis:8", "--restart=Never",
-        "--", "redis-cli", "-c", "-h", "grapevine-client", "set", "greeting", "hello",
-    )  # fmt: skip
+
+    # `kubectl run -i` loses what the container prints before kubectl has attached, so read the log.
+    command = (*CLIENT, "set", "greeting", "hello")
+    namespace.kubectl("run", "shell", "--image=redis:8", "--restart=Never", "--", *command)
+    namespace.kubectl("wait", "pod/shell", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=55s")
+    assert namespace.kubectl("logs", "shell") == "OK\n"
 
 
 def test_plain_clients_keep_their_addresses(namespace: Namespace) -> None:
