@@ -351,10 +351,10 @@ async def _fetch_caught(opened: _NodeTunnel, node: PrimaryAddress) -> None:
                 await trio.sleep(FETCH_EVERY_S)
 
 
-async def _greet(connection: MemberConnection, *commands: tuple[str, ...]) -> None:
-    """Logs in, and sends these. An error does no harm: AUTH fails without a password, others at 0.11."""
+async def _greet(connection: MemberConnection) -> None:
+    """Logs in. An error does no harm: AUTH fails at a node without a password."""
     login = present_login().words()
-    greeting = [*([login] if login else []), *commands, ("PING",)]
+    greeting = [*([login] if login else []), ("PING",)]
     await connection.begin()
     await connection.send(b"".join(encode_command(*words) for words in greeting))
     await _last_reply(connection, len(greeting))
@@ -362,16 +362,20 @@ async def _greet(connection: MemberConnection, *commands: tuple[str, ...]) -> No
 
 async def _ask_for_tunnel(connection: MemberConnection, attempt: _Attempt, token: str) -> int:
     """Returns the version that the node has agreed to. Raises: _Refused, OSError, ProtocolError."""
-    await _greet(connection, ("GRAPEVINE", "TUNNEL-TOKEN", token))
 
-    for version in TUNNEL_VERSIONS:
-        await connection.send(encode_command("GRAPEVINE", "TUNNEL", version))
+    async def ask(*words: str | bytes) -> Reply:
+        await connection.send(encode_command("GRAPEVINE", *words))
         with trio.move_on_after(CHECK_S) as wait:
             await trio.lowlevel.wait_readable(connection.plain)
         if wait.cancelled_caught:  # a long command halts the node, which still serves new connections
             attempt.settled.set()
+        return await _last_reply(connection, 1)
 
-        answer = await _last_reply(connection, 1)
+    await _greet(connection)
+    await ask("TUNNEL-TOKEN", token)  # a node of 0.11 refuses it, which does no harm
+
+    for version in TUNNEL_VERSIONS:
+        answer = await ask("TUNNEL", version)
         if answer == b"OK":
             return int(version)
         refusal = answer.text if isinstance(answer, ErrorReply) else f"it answers {answer!r}"
