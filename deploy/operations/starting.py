@@ -287,7 +287,11 @@ class _Start:
                 f" saves to {self._directory}"
             )
             options = replace(options, restore=(data.path,))
-        self._options = replace(options, settings=(*protection_for(config), *options.settings))
+
+        # Only a typed `bind` turns protected mode off, and `settings` also has the lines of redis.conf.
+        typed = [each for each in options.settings if each not in options.file_settings]
+        protection = protection_for(Config.load(options.config_file, typed))
+        self._options = replace(options, settings=(*protection, *options.settings))
 
     def _open_backup(self) -> BackupSource:
         """Also completes the options with the backup's shape."""
