@@ -66,6 +66,11 @@ class UpOptions:
     file_settings: tuple[str, ...] = ()  # those of `settings` that only the file gives
     dry_run: bool = False  # only check the options, and describe the cluster
 
+    @property
+    def typed_settings(self) -> tuple[str, ...]:
+        """Those of `settings` that are not just lines of the file."""
+        return tuple(each for each in self.settings if each not in self.file_settings)
+
 
 def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: int) -> ClusterRecord:
     """The cluster to start: the options, completed from the record or the defaults.

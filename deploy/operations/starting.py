@@ -288,9 +288,8 @@ class _Start:
             )
             options = replace(options, restore=(data.path,))
 
-        # Only a typed `bind` turns protected mode off, and `settings` also has the lines of redis.conf.
-        typed = [each for each in options.settings if each not in options.file_settings]
-        protection = protection_for(Config.load(options.config_file, typed))
+        # A typed `bind` turns protected mode off, but a line of redis.conf does not.
+        protection = protection_for(Config.load(options.config_file, options.typed_settings))
         self._options = replace(options, settings=(*protection, *options.settings))
 
     def _open_backup(self) -> BackupSource:
@@ -341,9 +340,8 @@ class _Start:
         if self._running or plan.engine == MEMCACHED:
             return
         options = self._options
-        typed = [each for each in options.settings if each not in options.file_settings]
         before = None if self._known is None else self._known.settings
-        edits = UserEdits(plan, before, options.file_settings, typed)
+        edits = UserEdits(plan, before, options.file_settings, options.typed_settings)
         self._companions.append(EditsAtStart(edits, plan, is_new=self._known is None))
 
     def _fitted(self, record: ClusterRecord, source: BackupSource | None) -> ClusterRecord:

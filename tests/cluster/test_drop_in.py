@@ -18,6 +18,7 @@ from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, read_record
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, launched, running_cluster
+from tests.cluster.owned_drop_in import DropIn
 from tests.support.newer_differences import known_reason
 from tests.support.oracle import RedisServer
 from tests.support.peers import SYSTEM, needs, version
@@ -89,6 +90,21 @@ def test_status_finds_the_members(port):
 def test_chaos_writes_through_the_proxy(port):
     entry = Address("127.0.0.1", port)
     assert trio.run(way_in, entry, [], 30_000).endpoint == entry
+
+
+@pytest.mark.parametrize(
+    ("options", "mode"),
+    [((), "yes"), pytest.param(("--set", "bind=127.0.0.1"), "no", marks=pytest.mark.extended)],
+)
+def test_only_a_typed_bind_turns_protected_mode_off(tmp_path, options, mode):
+    server = DropIn(tmp_path)
+    try:
+        server.up("bind 127.0.0.1", options=(*options, "--replicas", "0"))
+        for port in (server.ports[0], server.port):
+            with Redis(port=port, decode_responses=True) as client:
+                assert client.config_get("protected-mode") == {"protected-mode": mode}
+    finally:
+        grapevine("down", "--force", "--dir", str(server.home))
 
 
 @pytest.mark.extended
