@@ -7,6 +7,7 @@ from contextlib import ExitStack, closing
 from functools import partial
 
 import pytest
+import redis
 
 from client.login import MEMBER_USER
 from tests.cluster.local import running_cluster
@@ -108,6 +109,31 @@ def test_a_database_from_before_the_login_gives_no_other_right(cluster, connect,
     at_node("HELLO ROUTER", "HELLO 2 AUTH narrow pw SETNAME grapevine-router")
     for line in ("SELECT 2", "CLIENT PREFIX {db3}:", "GRAPEVINE ACT-AS default KEPT"):
         assert reply_to(at_node, line).startswith(b"-NOPERM"), line
+
+
+@pytest.mark.parametrize("kind", ["SCRIPT", "FUNCTION"])
+@pytest.mark.parametrize("change", ["on", "resetpass >other", "off"])
+def test_a_client_can_end_a_script_although_its_login_has_ended(cluster, connect, change, kind):
+    """The router must open a connection for that, and acts as the user, as it does for a certificate."""
+    user = f"{kind}-{change.split()[0]}"
+    set_rules(cluster, user, "on >pw ~* +@all")
+    runner, killer = connect(), connect()
+    killer(f"AUTH {user} pw", "SELECT 3", "GET k")
+    set_rules(cluster, user, change)
+
+    loop = "while(1)do(type)(1)end"
+    library = f"#!lua name=spin\nredis.register_function('spin', function() {loop} end)"
+    with redis.Redis(port=cluster.router_port) as admin:
+        admin.function_load(library, replace=True)
+        admin.config_set("busy-reply-threshold", 10)
+        runner.send(f"EVAL {loop} 1 k" if kind == "SCRIPT" else "FCALL spin 1 k")
+        wait_until(lambda: reply_to(killer, "GET k").startswith(b"-BUSY"), "the script")
+        try:
+            assert reply_to(killer, f"{kind} KILL") == b"+OK\r\n"
+        finally:
+            reply_to(connect(), f"{kind} KILL")  # for the next test, if this one has failed
+            assert b"killed" in runner.frame()
+            admin.config_set("busy-reply-threshold", 5000)
 
 
 def test_monitor_shows_what_redis_shows(cluster, peer, connect):

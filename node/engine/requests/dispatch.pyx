@@ -347,14 +347,22 @@ cdef inline int _run(Session session, Command command, bint has_modes) except -1
 # ---------------------------------------------------------------------------- during another request's halt
 
 cdef int _dispatch_in_halt(Session session, Command command) except -1:
-    cdef bint is_busy = session.engine.busy_error is not None and not command.flags & FLAG_ALLOW_BUSY
-    if not is_busy and _must_wait(session, command):
+    cdef Command judged = _judged_in_halt(session, command)
+    cdef bint is_busy = session.engine.busy_error is not None and not judged.flags & FLAG_ALLOW_BUSY
+    if not is_busy and _must_wait(session, judged):
         return session.wait_for_halt()
     if not _authorize(session, command):
         return DISPATCHED
     if is_busy:
         return session._reject(command, session.engine.busy_error)
     return _answer_while_halted(session, command)
+
+
+# The command whose flags apply. A router logs a client in with GRAPEVINE ACT-AS, and that client must be able to end a script too.
+cdef Command _judged_in_halt(Session session, Command command):
+    if command.name == "grapevine" and span_is(session.argv[1], "ACT-AS"):
+        return session.engine.registry.get("auth")
+    return command
 
 
 # Whether this command waits for the end of the halt.
