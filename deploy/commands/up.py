@@ -246,7 +246,7 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
     except ConfigError as error:
         raise BadOptions(str(error)) from None
 
-    preset = [*PRESET, *["protected-mode"] * _is_protected(options.directory, config)]
+    preset = [*PRESET, *["protected-mode"] * _is_protected(options.directory.absolute(), config)]
     for line in differing_defaults(config, preset if options.drop_in else ()):
         print(f"grapevine up: {line}", file=sys.stderr)
     for line in config.ignored():
@@ -265,12 +265,16 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
 def _is_protected(directory: Path, config: Config) -> bool:
     """Whether a drop-in has protected mode without a line. One that is older than 0.12 has not."""
     from deploy.local.access.bind import protection_for
-    from deploy.local.plan import last_settings
+    from deploy.local.first_start import origin_of
+    from deploy.local.life import Stage
+    from deploy.local.plan import PlanError, last_settings
     from deploy.local.record import RecordError, read_record
 
     try:
         record = read_record(directory)
-    except RecordError:  # the start reports it
+        is_new = origin_of(directory, record) is Stage.CREATING  # also after a failed first start
+    except (RecordError, PlanError, OSError):  # the start reports it
         return False
-    settings = protection_for(config) if record is None else record.settings
+
+    settings = protection_for(config) if record is None or is_new else record.settings
     return last_settings(settings).get("protected-mode") == "yes"

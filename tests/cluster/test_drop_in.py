@@ -108,6 +108,18 @@ def test_only_a_typed_bind_turns_protected_mode_off(tmp_path, options, mode):
 
 
 @pytest.mark.extended
+def test_the_retry_of_a_failed_first_start_warns_of_an_open_port(tmp_path):
+    server = DropIn(tmp_path)
+    (tmp_path / "dump.rdb").write_bytes(b"REDIS0009\xfe\x00\x00\x01k")
+    with pytest.raises(AssertionError, match=r"dump\.rdb"):
+        server.up("bind 127.0.0.1")
+    assert "protected-mode=yes" in existing_record(server.home).settings
+
+    (tmp_path / "dump.rdb").unlink()
+    assert "other machines get in" in server.up("bind 127.0.0.1", options=("--set", "bind=*", "--dry-run"))
+
+
+@pytest.mark.extended
 def test_tools_work_at_its_port(port, redis, tmp_path):
     ask(port, "SELECT 2|MSET a 1 b 2")
     run(port, "backup", "--to", str(tmp_path / "saved"))
