@@ -114,7 +114,7 @@ def test_a_database_from_before_the_login_gives_no_other_right(cluster, connect,
 @pytest.mark.parametrize("kind", ["SCRIPT", "FUNCTION"])
 @pytest.mark.parametrize("change", ["on", "resetpass >other", "off"])
 def test_a_client_can_end_a_script_although_its_login_has_ended(cluster, connect, change, kind):
-    """The router must open a connection for that, and acts as the user, as it does for a certificate."""
+    """The router must open a connection for that, and cannot log in with the client's password."""
     user = f"{kind}-{change.split()[0]}"
     set_rules(cluster, user, "on >pw ~* +@all")
     runner, killer = connect(), connect()
