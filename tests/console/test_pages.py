@@ -77,7 +77,8 @@ def test_one_response_has_health_members_and_totals(cluster: LocalCluster, page:
     assert 0 < totals["p50_us"] <= totals["p99_us"]
 
     def shows_slow_command() -> bool:
-        client.get("<script>alert(1)</script>")  # the polls push older ones out of the log
+        # The page lists only the slowest commands, and the polls push older ones out of the log.
+        client.eval("for i = 1, 1e6 do end", 1, "<script>alert(1)</script>")
         return any("<script>" in each["command"] for each in page.state()["slow"])
 
     with cluster.client() as client:
