@@ -138,7 +138,7 @@ def test_a_pod_with_an_old_disk(cluster: Kubernetes, tmp_path: Path) -> None:
     """A voter whose volume was put back to what it was: it says so and ends; a fresh one is the way out."""
     assert cluster.machine is not None
     lines = [line.split() for line in cluster.client(*CLIENT, "cluster", "nodes").splitlines()]
-    found = re.findall(r"voters are now (\w+)", cluster.logs(lines=1000))
+    found = re.findall(r"voters are now .*?(\w+) \(node ", cluster.logs(lines=1000))  # routers vote too
     name = cluster.pod_at(next(each[1].partition(":")[0] for each in lines if each[0] == found[-1]))
     copy = tmp_path / "copy"
     subprocess.run(["cp", "-a", str(cluster.machine.directory / f"state-{name}"), str(copy)], check=True)
