@@ -69,6 +69,7 @@ OWN_WALKS: Final = (
     ("flushall flushdb", "watching", "Redis walks the watched keys too, behind a larger constant part"),
     ("swapdb", "tracking", "it invalidates the clients' caches, which Redis leaves stale"),
     ("cluster|links cluster|nodes cluster|shards cluster|slots", "shards", "the reply lists them"),
+    ("ssubscribe", "shards", "any node may get the channel's slot, and none asks for shard channels first"),
 )
 
 
@@ -95,11 +96,13 @@ class Meter(NamedTuple):
         read: returns what a process has spent so far.
         noise: a smaller growth counts as none.
         calls: how many of a command are measured in one pipeline.
+        reads_nodes: also read the nodes behind a proxy. Counting slows each process that it reads.
     """
 
     read: Callable[[int], float]
     noise: float
     calls: int
+    reads_nodes: bool = True
 
 
 PROCESSOR: Final = Meter(lambda pid: cpu_ns(pid) / 1000, noise=4, calls=8)  # in us
@@ -112,8 +115,9 @@ Pair: TypeAlias = tuple[Site, Site]  # the smaller first
 
 
 def _spent(meter: Meter, site: Site) -> Costs:
-    resting_cpu_ns([site.pid, *site.node_pids])
-    return [meter.read(site.pid), sum(map(meter.read, site.node_pids))]
+    node_pids = site.node_pids if meter.reads_nodes else ()
+    resting_cpu_ns([site.pid, *node_pids])
+    return [meter.read(site.pid), sum(map(meter.read, node_pids))]
 
 
 def _cost_of(meter: Meter, site: Site, work: Callable[[], object], times: float) -> Costs:
@@ -252,15 +256,11 @@ def _least_costs(case: Case, meter: Meter, pair: Pair) -> Iterator[list[Growth]]
         ]
 
 
-def growths(case: Case, meter: Meter, pair: Pair, *, with_nodes: bool = True) -> list[Growth]:
-    """The costs of this case that grow. Raises CommandRefused.
-
-    Args:
-        with_nodes: also look at the nodes behind a proxy.
-    """
+def growths(case: Case, meter: Meter, pair: Pair) -> list[Growth]:
+    """The costs of this case that grow. Raises CommandRefused."""
     found: list[Growth] = []
     for costs in _least_costs(case, meter, pair):
-        found = [each for each in costs[: 1 + with_nodes] if each.exceeds(GROWS, meter.noise)]
+        found = [each for each in costs if each.exceeds(GROWS, meter.noise)]
         if not found:
             break
     return found
@@ -349,9 +349,10 @@ class Sweep:
         if (case.name == "flushall" and thing in DATA) or (case.name, thing) == ("flushdb", "keys"):
             return []
 
+        # Ten times the nodes cost ten times as much at rest. The router's cost shows how many it asks.
+        meter = self._meter._replace(reads_nodes=thing != "shards")
         try:
-            # Ten times the nodes cost ten times as much at rest. The router's cost shows how many it asks.
-            found = growths(case, self._meter, pair, with_nodes=thing != "shards")
+            found = growths(case, meter, pair)
         except CommandRefused:
             return []
         self.unmeasured.discard(case.name)

@@ -100,6 +100,19 @@ def test_a_node_learns_of_channels_from_its_first_message_on(cluster, connect, s
     assert other.read()[-1] == b"second"
 
 
+@pytest.mark.known_failure("SSUBSCRIBE goes to every node", match="^another shard got")
+def test_a_shard_channel_does_not_concern_a_quiet_shard(cluster, connect, subscriber):
+    _, (before, port), (last, _) = shards_of(cluster, connect)
+    channel = next(each for each in count() if before < slot_of(b"%d" % each) <= last)
+    client = connect(cluster.router_port)
+
+    earlier = calls(cluster, port, "hello")
+    for _ in range(100):
+        client(f"SSUBSCRIBE {channel}", "SUNSUBSCRIBE")
+    told = calls(cluster, port, "hello") - earlier
+    assert told < 20, f"another shard got {told} requests"
+
+
 @pytest.mark.parametrize(
     ("number", "lines", "reply"),
     [
