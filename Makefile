@@ -148,6 +148,7 @@ frameworks: ## run Celery, BullMQ, Jedis and others against Grapevine, some also
 	$(PREPARE) test
 	@$(BIN)/python -m tests.frameworks $(ARGS)
 
+# It needs root, iproute2 and util-linux, because the tools run in a network namespace.
 awsclients: ## run Terraform, the aws CLI and the Java and Go SDKs against grapevine manage
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -m aws_clients -o faulthandler_timeout=3600 $(or $(ARGS),tests/manage/clients)
