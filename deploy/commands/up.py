@@ -246,8 +246,11 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
     except ConfigError as error:
         raise BadOptions(str(error)) from None
 
-    preset = [*PRESET, *["protected-mode"] * _is_protected(options.directory.absolute(), config)]
-    for line in differing_defaults(config, preset if options.drop_in else ()):
+    preset = list(PRESET) if options.drop_in else []
+    if options.auth or (options.drop_in and _is_protected(options.directory.absolute(), config)):
+        preset.append("protected-mode")  # nobody gets in without a password
+
+    for line in differing_defaults(config, preset):
         print(f"grapevine up: {line}", file=sys.stderr)
     for line in config.ignored():
         print(f"grapevine up: warning: {line}", file=sys.stderr)

@@ -120,6 +120,13 @@ def test_the_retry_of_a_failed_first_start_warns_of_an_open_port(tmp_path):
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("auth", [(), ("--auth",)])
+def test_only_a_start_without_a_password_warns_of_an_open_port(tmp_path, auth):
+    said = DropIn(tmp_path).up("bind 127.0.0.1", options=("--set", "bind=*", "--dry-run", *auth))
+    assert ("other machines get in" in said) == (not auth)
+
+
+@pytest.mark.extended
 def test_tools_work_at_its_port(port, redis, tmp_path):
     ask(port, "SELECT 2|MSET a 1 b 2")
     run(port, "backup", "--to", str(tmp_path / "saved"))
