@@ -69,7 +69,6 @@ OWN_WALKS: Final = (
     ("flushall flushdb", "watching", "Redis walks the watched keys too, behind a larger constant part"),
     ("swapdb", "tracking", "it invalidates the clients' caches, which Redis leaves stale"),
     ("cluster|links cluster|nodes cluster|shards cluster|slots", "shards", "the reply lists them"),
-    ("ssubscribe", "shards", "any node may get the channel's slot, and none asks for shard channels first"),
 )
 
 
@@ -115,8 +114,8 @@ Pair: TypeAlias = tuple[Site, Site]  # the smaller first
 
 
 def _spent(meter: Meter, site: Site) -> Costs:
+    resting_cpu_ns([site.pid, *site.node_pids])
     node_pids = site.node_pids if meter.reads_nodes else ()
-    resting_cpu_ns([site.pid, *node_pids])
     return [meter.read(site.pid), sum(map(meter.read, node_pids))]
 
 
@@ -201,6 +200,8 @@ def _asks_all(case: Case, site: Site) -> bool:
         return True
 
     if spec.name == "psubscribe":  # any primary may publish on a channel that matches
+        return bool(site.node_pids)
+    if spec.name == "ssubscribe":  # every node has it, so that a migration has no subscription to move
         return bool(site.node_pids)
 
     is_fanned_out = spec.fan_out not in (None, "any_primary") or spec.report is not None

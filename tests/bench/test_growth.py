@@ -103,3 +103,11 @@ def test_what_may_grow_from_a_cost_of_ten(name, thing, ours, theirs, is_allowed)
     proxy = Site("the proxy", port=1, pid=1, door=1, node_pids=(2,))
     peer = theirs and Growth("node", 10, theirs)
     assert growth.may_grow(case, thing, proxy, Growth("router", 10, ours), peer) == is_allowed
+
+
+@pytest.mark.parametrize("name", ["psubscribe", "ssubscribe"])
+@pytest.mark.parametrize("node_pids", [(), (2,)])
+def test_a_subscription_may_grow_with_the_shards_only_at_the_proxy(name, node_pids):
+    [case] = (each for each in growth.cases() if each.name == name)
+    site = Site("", port=1, pid=1, door=1, node_pids=node_pids)
+    assert growth.may_grow(case, "shards", site, Growth("", 10, 100), Growth("", 10, 10)) == bool(node_pids)
