@@ -1,7 +1,7 @@
 """Real tools against a real manager that checks signatures (`make awsclients`). A missing tool is skipped.
 
 The tools know AWS's addresses, so each test runs in a network namespace with only loopback. That needs root.
-Only the commands that download libraries run outside it, and they get no credentials.
+Only the commands that download libraries run outside it.
 
 Terraform downloads its provider, unless TF_CLI_ARGS_init=-plugin-dir=DIR names a copy.
 conda-forge's terraform-provider-aws has one in plugins/.
@@ -61,9 +61,8 @@ def offline():
 
 @pytest.fixture
 def download(work: Path, offline: str):
-    """Like `run`, but in the machine's network."""
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    environment["CHECKPOINT_DISABLE"] = "1"
+    """Runs a command line in the machine's network."""
+    environment = os.environ | {"CHECKPOINT_DISABLE": "1"}
     return partial(run_in, work, launcher=("nsenter", f"--net={offline}"), environment=environment)
 
 
