@@ -80,6 +80,16 @@ class Primary:
         while not is_read(writer):
             self.turn(0)
 
+    def line_up(self, writers: list[socket.socket], request: bytes) -> None:
+        """Returns when each writer has its place in the line, which it gets when the node reads its request.
+
+        That is not always the order of sending: a client whose last slice lost the processor counts as slow.
+        """
+        for writer in writers:
+            writer.sendall(request)
+        while not all(map(is_read, writers)):
+            self.turn(0)
+
     def write_until_held(self, writer: socket.socket) -> None:
         while not self.throttle.holds:
             self.write(writer)
@@ -101,10 +111,8 @@ def test_writers_wait_in_turn_until_the_replica_has_caught_up(primary: Primary) 
     while primary.replication.offset - primary.feed.feed_offset > LIMIT_BYTES // 8:
         # Between two holds nobody waits in turn, and the machine's speed decides how long that lasts.
         if primary.throttle.holds:
-            for writer in sorted(idle, key=served.__getitem__):
-                writer.sendall(request)
-            while not all(map(is_read, idle)):
-                primary.turn(0)
+            for count in sorted({served[writer] for writer in idle}):
+                primary.line_up([writer for writer in idle if served[writer] == count], request)
             idle.clear()
         primary.turn(30_000)
         for writer in writers:
