@@ -24,9 +24,12 @@ KEY, SECRET = "AKIDLOCAL", "made up"
 START_S = 30.0
 PATIENCE_S = 90.0
 # Whatever is forgotten below, no request leaves for AWS or looks for credentials at a machine's own address.
-os.environ.update(
-    AWS_EC2_METADATA_DISABLED="true", AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull
-)
+AWS_GUARDS = {
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "AWS_CONFIG_FILE": os.devnull,
+    "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+}
+os.environ.update(AWS_GUARDS)
 
 
 class LocalManager:

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from chaos import hosts
-from tests.manage.local import KEY, SECRET, running_manager
+from tests.manage.local import AWS_GUARDS, KEY, SECRET, running_manager
 from tests.manage.subscriber import received_messages
 
 pytestmark = [pytest.mark.aws_clients, pytest.mark.slow]
@@ -61,8 +61,9 @@ def offline():
 
 @pytest.fixture
 def download(work: Path, offline: str):
-    """Runs a command line in the machine's network."""
-    environment = os.environ | {"CHECKPOINT_DISABLE": "1"}
+    """Runs a command line in the machine's network, without the developer's credentials."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
+    environment |= AWS_GUARDS | {"CHECKPOINT_DISABLE": "1"}
     return partial(run_in, work, launcher=("nsenter", f"--net={offline}"), environment=environment)
 
 
@@ -85,6 +86,12 @@ def run(work: Path, manager):
 
 def test_the_tools_have_only_loopback(run) -> None:
     assert [link["ifname"] for link in json.loads(run("ip -json link show up"))] == ["lo"]
+
+
+def test_a_download_gets_the_guards_and_no_credentials(request, monkeypatch) -> None:
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
+    variables = request.getfixturevalue("download")("env").splitlines()
+    assert dict(each.split("=", 1) for each in variables if each.startswith("AWS_")) == AWS_GUARDS
 
 
 def test_terraform_finds_nothing_to_do_after_each_apply(download, run) -> None:
