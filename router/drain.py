@@ -28,7 +28,7 @@ from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pump import undelivered_bytes, unread_bytes
 from node.engine.proxy.tcp_relay import Carried, CarriedNode
 from node.engine.requests.rate_limits import suspend_limits
-from router.time_limits import PAUSE_S, POPS_S, RECORD_S, drain_scale
+from router.time_limits import NEWCOMERS_S, NEWCOMERS_SHARE, PAUSE_S, POPS_S, RECORD_S, drain_scale
 
 if TYPE_CHECKING:
     from node.engine.proxy.pump import ProxyPump
@@ -58,6 +58,18 @@ class Drain:
         self._relayed_workers: set[Carried] = set()
         self._relayed_bytes: dict[Carried, int] = {}  # each relayed client's input at the last look
         self._hung_up: dict[socket.socket, float] = {}  # and since when
+
+    async def relay_newcomers(self, timeout_s: float) -> float:
+        """Lets the endpoints' new clients reach their node, because `run` would reset them.
+
+        Call it after leaving shared ports. Returns the seconds that it has taken of `timeout_s`.
+        """
+        self._pump.refuse_connections()
+        began_s = trio.current_time()
+        with trio.move_on_after(min(NEWCOMERS_S, NEWCOMERS_SHARE * timeout_s)):
+            while self._endpoints.is_accepting():  # noqa: ASYNC110 - a nursery has no event for its tasks
+                await trio.sleep(STEP_S)
+        return trio.current_time() - began_s
 
     async def run(self, timeout_s: float) -> None:
         """Returns when all clients have their replies and are closed, or after `timeout_s`."""

@@ -356,6 +356,13 @@ class Endpoints:
                 finally:
                     self._acceptors = None
 
+    def is_accepting(self) -> bool:
+        """Whether a client has been accepted and has no node yet."""
+        acceptors = self._acceptors.child_tasks if self._acceptors is not None else ()
+        # A client is in `_held` only once its task has begun to run.
+        has_tasks = any(nursery.child_tasks for each in acceptors for nursery in each.child_nurseries)
+        return has_tasks or bool(self._held)
+
     def refuse_connections(self) -> None:
         """Closes the ports, and the clients that have no node yet. The relayed ones stay."""
         self._is_stopping = True

@@ -46,6 +46,8 @@ async def accept_clients(
             try:
                 client, _ = listener.accept()
             except OSError as error:  # any other error concerns only the client that was next
+                if error.errno == errno.EINVAL:  # the listener is shut down, and stays readable
+                    await trio.sleep_forever()
                 if error.errno in NO_ROOM:
                     log.error("cannot accept a client: %s", error.strerror)
                     await trio.sleep(NO_ROOM_PAUSE_S)

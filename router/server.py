@@ -410,14 +410,19 @@ class Router:
         """Drains the clients and meanwhile hands the vote over, both within `shutdown-timeout`."""
         timeout_s = self.config.integer("shutdown-timeout")
         self._stop_deadline_s = trio.current_time() + timeout_s
+        has_left = False
         if not stops_with_cluster(self.service.state_directory):
             self.service.set_stopping(True)
             if self._siblings is not None and await self._siblings.hand_over():
                 await SHARED.leave()
+                has_left = True
         KEPT.deposit()
         for listener in KEPT.held():  # their clients wait for the next router; the drain would refuse them
             self.pump.unlisten(listener.fileno())
-        await Drain(self.pump, self.endpoints).run(timeout_s)
+
+        drain = Drain(self.pump, self.endpoints)
+        waited_s = await drain.relay_newcomers(timeout_s) if has_left else 0.0
+        await drain.run(max(timeout_s - waited_s, 0.0))
         with trio.move_on_at(self._stop_deadline_s):
             while not self.service.may_stop:  # noqa: ASYNC110 - the core has no event for this
                 await trio.sleep(STEP_S)

@@ -74,6 +74,8 @@ HANDSHAKE_MS: Final = 250  # in a handover, from a TLS client's connect to its f
 
 # --- the steps of a drain (drain.py) --------------------------------------------------------------------
 
+NEWCOMERS_S: Final = 2.0  # before them, at shared ports: the endpoints' new clients reach their node
+NEWCOMERS_SHARE: Final = 1 / 4  # of shutdown-timeout, if that is less
 POPS_S: Final = 0.2  # new pops are held
 RECORD_S: Final = 0.5  # workers record their jobs
 PAUSE_S: Final = 1.0  # clients are closed between two requests

@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import socket
+import subprocess
 import threading
 import time
 from collections import Counter
@@ -357,6 +358,10 @@ def run(*words):
     return done.stdout
 
 
+def is_listening(pid, port):
+    return f"pid={pid}," in subprocess.check_output(["ss", "-Hltnp", f"sport = :{port}"], text=True)
+
+
 def router_count(directory):
     """Of those that the members list, dead or alive."""
     with redis.Redis(port=existing_record(directory).port) as node:
@@ -420,3 +425,32 @@ def test_the_endpoints_of_a_group_are_shared(tmp_path):
             run("scale", "--routers", 1, "--dir", tmp_path)
         sentinel = redis.Sentinel([("127.0.0.1", record.endpoints.sentinel)])
         assert sentinel.master_for("mymaster").get("count") == b"60"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("has_tunnel", [False, True])
+def test_a_router_that_leaves_serves_the_clients_that_wait_for_their_primary(tmp_path, has_tunnel):
+    group = ("--cluster-mode", "disabled", "--replicas", "0", "--port", "0", "--routers", "2", "--fork")
+    with launched(tmp_path, *group), ExitStack() as stack:
+        record = existing_record(tmp_path)
+        (primary,) = [each.key.pid for each in record.started if each.kind == "node"]
+        (leaver,) = [each for each in record.started if each.name == f"router-{record.own_ports[1]}"]
+        router = stack.enter_context(redis.Redis(port=record.own_ports[1]))
+
+        def connect():
+            link = stack.enter_context(socket.create_connection(("127.0.0.1", record.endpoints.primary), 60))
+            link.sendall(b"PING\r\n")
+            return link
+
+        while has_tunnel and not router.info()["grapevine_clients_to_primary"]:
+            assert connect().recv(100) == b"+PONG\r\n"
+
+        os.kill(primary, signal.SIGSTOP)
+        try:
+            links = [connect() for _ in range(30)]
+            wait_until(lambda: router.info()["grapevine_clients_without_primary"])
+            os.kill(leaver.key.pid, signal.SIGTERM)
+            wait_until(lambda: not is_listening(leaver.key.pid, record.endpoints.primary))
+        finally:
+            os.kill(primary, signal.SIGCONT)
+        assert [link.recv(100) for link in links] == [b"+PONG\r\n"] * len(links)

@@ -213,6 +213,14 @@ async def test_clients_that_close_in_a_hiccup_take_no_place(router):
     await until(lambda: router.cluster.received.count(("a", "DEL k")) == 3)
 
 
+async def test_only_a_client_without_a_node_counts_as_being_accepted(router):
+    assert await router.leads_to("primary") == "a"
+    assert not router.endpoints.is_accepting()
+    router.cluster.reaches_majority = False
+    await router.connect("primary")
+    await until(router.endpoints.is_accepting)
+
+
 async def test_suspended_endpoints_close_their_clients_and_refuse_connections(router):
     pump = router.process.pump
     cut_off = CutOff(pump, ClientPorts(router.process.config, pump), router.endpoints)
