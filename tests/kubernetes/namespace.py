@@ -160,6 +160,16 @@ class Namespace:
         found = self.kubectl("get", "pods", label, "-o", "jsonpath={.items[*].metadata.name}")
         return sorted(found.split())
 
+    def replace_pods(self, *names: str, within_s: float = 60) -> None:
+        """Deletes pods, and waits for their end. kubectl's own wait can hang once a name is used again."""
+
+        def uids(*of: str) -> set[str]:
+            return set(self.kubectl("get", "pods", *of, "-o", "jsonpath={..metadata.uid}").split())
+
+        old = uids(*names)
+        self.kubectl("delete", "pod", "--wait=false", *names)
+        wait_until(lambda: not old & uids(), f"the end of {', '.join(names)}", within_s=within_s)
+
     def pod_at(self, address: str) -> str:
         listed = json.loads(self.kubectl("get", "pods", "-o", "json"))["items"]
         return str(

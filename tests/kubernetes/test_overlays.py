@@ -48,7 +48,7 @@ def test_plain_clients_keep_their_addresses(namespace: Namespace) -> None:
     assert namespace.client(*reader, "-n", "3", "set", "two", "3").startswith("READONLY")
     ask = ("redis-cli", "-h", "grapevine-sentinel", "-p", "26379", "sentinel")
     before, _ = namespace.client(*ask, "get-master-addr-by-name", "mymaster").split()
-    namespace.kubectl("delete", "pod", namespace.pod_at(before))
+    namespace.replace_pods(namespace.pod_at(before))
     namespace.wait_ready()
     assert namespace.client(*primary, "-n", "3", "get", "two") == "2\n"
     assert namespace.client(*ask, "get-master-addr-by-name", "mymaster").split()[0] != before
@@ -90,7 +90,7 @@ def test_with_tls_and_a_password(namespace: Namespace, tmp_path: Path, overlay: 
     assert namespace.client(*entry, "set", "greeting", "hello").startswith("NOAUTH")
     entry = (*entry, "-a", "tell nobody")
     assert namespace.client(*entry, "set", "greeting", "hello") == "OK\n"
-    namespace.kubectl("delete", "pod", "grapevine-0", "grapevine-1")
+    namespace.replace_pods("grapevine-0", "grapevine-1")
     namespace.wait_ready()
     assert namespace.client(*entry, "get", "greeting") == "hello\n"
 
@@ -101,7 +101,7 @@ def test_data_on_disk_outlives_all_pods(namespace: Namespace) -> None:
     namespace.wait_ready()
     namespace.start_client()
     whole = namespace.keys(*CLIENT)
-    namespace.kubectl("delete", "pod", *namespace.pods(), within_s=150)
+    namespace.replace_pods(*namespace.pods(), within_s=150)
     namespace.wait_ready()
     assert whole()
 
