@@ -19,4 +19,4 @@ configMapGenerator:
       - grapevine.conf
 images:
   - name: grapevine
-    newTag: 0.12.0
+    newTag: 0.13.0
