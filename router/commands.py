@@ -6,10 +6,7 @@ command is redirected without any change here:
     commands with keys                  unchanged: the engine redirects them before they run
     about the connection or process     unchanged
     FT commands, NAMESPACE but STATS    redirected to a primary, which answers for all shards
-    other commands without keys         refused with an error that names where to send them
-
-The last group needs replies from every primary (DBSIZE, SCAN, FLUSHALL). A cluster client asks the primaries
-itself. For other clients, router/proxy does that in proxy mode.
+    other commands without keys         refused, unless the proxy serves them (redirecting_port.py)
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -19,11 +16,13 @@ from typing import TYPE_CHECKING, Final
 from gossip.slots import slot_of
 from node.command_table import CommandSpec
 from node.context import process_of
-from node.engine.proxy.forwarding import Client
+from node.engine.proxy.forwarding import is_plain
 from node.engine.requests.dialled_host import DIALLED
 from node.engine.requests.reply import CommandError, Reply
 from node.network.endpoints import redirection
+from router import replica_role
 from router.proxy.access_commands import acl_row
+from router.proxy.config_set import conflict_of
 from router.proxy.hidden_cluster import unless_hidden
 from router.proxy.slot_map import naming_the_proxy
 from router.redirected_clients import ASK_FOR_SLOTS
@@ -33,6 +32,7 @@ if TYPE_CHECKING:
 
 # The command groups that concern only the connection or this process.
 OWN_GROUPS: Final = frozenset({"connection", "cluster", "transactions"})
+SHOW_THE_ROLE: Final = {"hello": replica_role.hello, "info": replica_role.info, "role": replica_role.role}
 
 
 def router_commands(
@@ -45,6 +45,8 @@ def router_commands(
             yield replace(spec, subcommands=tuple(map(unless_hidden, rows)))
         elif spec.name in ("asking", "readonly", "readwrite"):
             yield unless_hidden(spec)
+        elif spec.name in SHOW_THE_ROLE:
+            yield replace(spec, handler=SHOW_THE_ROLE[spec.name])
         elif spec.name == "acl":
             yield replace(spec, subcommands=tuple(map(acl_row, spec.subcommands)))
         elif spec.group == "search":
@@ -108,10 +110,9 @@ def refuse(session: "Session", args: list[bytes]) -> Reply:
     name = args[0].decode("latin-1").upper()
     if name == "SWAPDB":  # the primaries would refuse it too
         raise CommandError("ERR SWAPDB is not allowed in cluster mode")
-    is_proxy = isinstance(session, Client)
-    question = "GRAPEVINE CLUSTER SLOTS" if is_proxy else "CLUSTER SLOTS"
-    port = 0 if is_proxy else process_of(session).config.integer("router-proxy-port")
-    raise CommandError(
-        f"ERR {name} needs data, and this is a router, which holds none: "
-        f"send it to each primary ({question} names them){f', or to port {port}' if port else ''}"
-    )
+
+    question = "GRAPEVINE CLUSTER SLOTS" if is_plain(session) else "CLUSTER SLOTS"
+    remedy = f"send it to each primary ({question} names them)"
+    if conflict := conflict_of(process_of(session).config, "the proxy"):
+        remedy += f"; {conflict}"
+    raise CommandError(f"ERR {name} needs data, and this is a router, which holds none: {remedy}")

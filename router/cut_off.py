@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
-from node.engine.proxy.forwarding import Client
+from node.engine.proxy.forwarding import Client, uses_proxy
 from node.engine.requests.reply import POLL_NAME
 from node.network.kept_listeners import KEPT
 from node.network.overflow import begin_trial, end_trial, is_for_operators
@@ -33,7 +33,11 @@ REFUSAL: Final = b"CLUSTERDOWN %b: try another" % REASON.encode()
 class CutOff:
     """Closes and reopens the ports of one router."""
 
-    def __init__(self, pump: ProxyPump, ports: ClientPorts, endpoints: Endpoints) -> None:
+    def __init__(
+        self, pump: ProxyPump, ports: ClientPorts, endpoints: Endpoints, redirecting: object
+    ) -> None:
+        """`redirecting`: the protocol of the ports for cluster clients and members, which stay open."""
+        self._redirecting = redirecting
         self._pump = pump
         self._ports = ports
         self._endpoints = endpoints
@@ -49,7 +53,7 @@ class CutOff:
             if KEPT.held():
                 self._endpoints.close_relayed()
             else:
-                self._pump.suspend_listeners(spared=self._ports.protocol)
+                self._pump.suspend_listeners(spared=(self._ports.protocol, self._redirecting))
                 self._endpoints.suspend()
             self._close_clients()
         else:
@@ -63,7 +67,7 @@ class CutOff:
             begin_trial(client, self._refusal)
 
     def _close_clients(self) -> None:
-        for client in [each for each in self._pump.sessions.values() if isinstance(each, Client)]:
+        for client in [each for each in self._pump.sessions.values() if uses_proxy(each)]:
             if client.name != POLL_NAME:  # as `top` and the console call themselves
                 self._pump.dismiss(client, REASON)
 

@@ -24,7 +24,7 @@ import trio
 
 from node.commands import all_commands
 from node.engine.proxy.backends import Backend, Pool
-from node.engine.proxy.forwarding import Client
+from node.engine.proxy.forwarding import Client, uses_proxy
 from node.engine.proxy.pump import undelivered_bytes, unread_bytes
 from node.engine.proxy.tcp_relay import Carried, CarriedNode
 from node.engine.requests.rate_limits import suspend_limits
@@ -108,7 +108,7 @@ class Drain:
         with trio.move_on_after(duration_s):
             while (clients := self._clients()) or self._hung_up:
                 for client in (each for each in clients if not each.closing):
-                    if isinstance(client, (Client, Carried)):
+                    if isinstance(client, Carried) or uses_proxy(client):
                         treat(client)
                     else:  # it is only redirected
                         client.close_after_reply(STOPPING)

@@ -85,6 +85,7 @@ from router.proxy.memcached import MemcachedProxyPort
 from router.proxy.node_connections import SHARED_DESCRIPTORS
 from router.proxy.proxy import Proxy, ProxyPort
 from router.redirected_clients import RedirectedClients
+from router.redirecting_port import RedirectingPort
 from router.routes import redirections_of
 from router.sentinel import Sentinel
 from router.sentinel_peers import SentinelPeers
@@ -219,7 +220,8 @@ class Router:
         self.pump.on_close = self._on_close
         self.ports = ClientPorts(config, self.pump)
         self._local_port = LocalPort(config, self.pump)
-        self._cut_off = CutOff(self.pump, self.ports, self.endpoints)
+        self._redirecting = RedirectingPort(self.pump, self.proxy)
+        self._cut_off = CutOff(self.pump, self.ports, self.endpoints, self._redirecting)
         self.proxy.on_client = self._cut_off.on_client
 
         # What follows a CONFIG SET.
@@ -275,7 +277,7 @@ class Router:
             raise ValueError(text)
 
     def _info_replication(self) -> Iterable[tuple[str, object]]:
-        # Stand-alone clients check for a primary before they write. grapevine_kind still shows "router".
+        # The metrics show this role. Clients get the one of their port (replica_role.py).
         yield "role", "master" if self.config.text("router-mode") == "proxy" else "router"
         yield "connected_slaves", 0
         yield "master_repl_offset", 0
@@ -328,8 +330,7 @@ class Router:
             stack.callback(self._tags.close)
             stack.enter_context(self.ports.bound())
             stack.enter_context(memcached.bound())
-            if carries:
-                self.ports.protocol = ProxyPort(self.proxy)
+            self.ports.protocol = ProxyPort(self.proxy) if carries else self._redirecting
             beside = self._bind_proxy_ports(stack)
 
             async with trio.open_nursery() as nursery:
@@ -373,7 +374,7 @@ class Router:
                 self.ports.open()
                 for listener, protocol in beside:
                     self.ports.open_beside(self.pump, listener, protocol)
-                local_protocol = self.ports.protocol or ProxyPort(self.proxy, isolated=True)
+                local_protocol = self.ports.protocol if carries else ProxyPort(self.proxy, isolated=True)
                 await nursery.start(self._local_port.run, local_protocol, stack, self._stop)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
@@ -403,7 +404,9 @@ class Router:
         """Opens the router's own port, and returns when the siblings know it. Raises StartError."""
         nursery.start_soon(SiblingLimits(self, siblings).run)
         for listener in stack.enter_context(listening(self.config, OWN_PORT)):
-            self.ports.open_beside(self.pump, listener, secure=is_own_port_secure(self.config))
+            self.ports.open_beside(
+                self.pump, listener, self._redirecting, secure=is_own_port_secure(self.config)
+            )
         await nursery.start(siblings.run)
 
     async def _depart(self) -> None:

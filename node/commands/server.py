@@ -64,18 +64,24 @@ _DEBUG_HELP: Final = (
 
 
 def info(session: Session, args: list[bytes]) -> Reply:
+    return report(session, _info_steps(session, args))
+
+
+def _info_steps(session: Session, args: list[bytes]) -> Steps[Reply]:
+    return Verbatim(b"txt", (yield from info_text(session, args)))
+
+
+def info_text(session: Session, args: list[bytes]) -> Steps[bytes]:
+    """The text of the reply to INFO."""
     sections = [shown(word) for word in with_checkpoints(args[1:])] if len(args) > 1 else []
-    return report(session, _info_steps(session, sections))
-
-
-def _info_steps(session: Session, sections: list[str]) -> Steps[Reply]:
     node = process_of(session)
+
     # This section is about the client, so it is no part of `everything`.
     if len(sections) == 1 and sections[0].lower() == "permissions":
         text = f"# Permissions\r\ndenied_commands:{','.join(node.users.denied_commands(session.user))}\r\n"
     else:
         text = yield from render_in_steps(node, sections)
-    return Verbatim(b"txt", info_for(session, text.encode("utf-8", "surrogateescape")))
+    return info_for(session, text.encode("utf-8", "surrogateescape"))
 
 
 def lolwut(_session: Session, _args: list[bytes]) -> Reply:

@@ -20,7 +20,7 @@ from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.config.redis_paths import absolute_path
 from node.context import process_of
-from node.engine.proxy.forwarding import Client
+from node.engine.proxy.forwarding import Client, is_plain
 from node.engine.requests.reply import CommandError, Reply
 from node.removed import as_member
 from router.conf_record import TLS_FILES
@@ -45,7 +45,7 @@ def acl_row(spec: CommandSpec) -> CommandSpec:
 
 
 def _load(session: Session, args: list[bytes]) -> Reply:
-    return (acl.load_everywhere if isinstance(session, Client) else acl.load)(session, args)
+    return (acl.load_everywhere if is_plain(session) else acl.load)(session, args)
 
 
 def _listing(session: Session, _args: list[bytes]) -> Reply:

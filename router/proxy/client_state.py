@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import shown
 from node.context import process_with
-from node.engine.proxy.forwarding import Client
+from node.engine.proxy.forwarding import Client, uses_proxy
+from node.engine.proxy.redirecting import RedirectedClient
 from node.engine.proxy.subscribers import Subscribers
 from node.engine.requests.connection_state import ConnectionState
 from node.engine.structures.whole_databases import prefix_of
@@ -102,7 +103,7 @@ class ClientStates:
 
     def clients(self) -> list[Client]:
         """All clients of the proxy."""
-        return [each for each in self._pump.sessions.values() if isinstance(each, Client)]
+        return [each for each in self._pump.sessions.values() if uses_proxy(each)]
 
     def all_links(self) -> list[NodeConnections]:
         """The node connections of all identities."""
@@ -177,6 +178,22 @@ class ClientStates:
         self.review_logins()
         client.join(self._pump, self.links_for(identity).pool)
 
+    def follow(self, client: RedirectedClient, layout: DatabaseLayout) -> None:
+        """Gives a redirected client the node connections for what it has told the router's own engine."""
+        self.review_logins()
+        identity = self.of(client).identity if uses_proxy(client) else self._login_of(client, layout)
+        identity = replace(identity, resp=client.resp, layout=layout)
+        client.enter(self.links_for(self.in_database(identity, client.database_number)).pool)
+
+    def _login_of(self, client: RedirectedClient, layout: DatabaseLayout) -> Identity:
+        """Its login may be long past. If that password has ended since, the router acts for it."""
+        identity = Identity(layout=layout)
+        if client.login is not None and client.login[0] == client.user.name:  # RESET ends a login
+            identity = Identity(*client.login, layout=layout)
+        return (
+            replace(identity, name=identity.user, password=None) if self._is_outdated(identity) else identity
+        )
+
     def move(self, client: Client, identity: Identity) -> None:
         """Switches the client to the node connections of this identity."""
         old = self.of(client)
@@ -231,7 +248,7 @@ class ClientStates:
 
     def gone(self, session: Session) -> None:
         """Called by the pump when a connection has ended."""
-        if isinstance(session, Client):
+        if uses_proxy(session):
             self._stop_listening(session)
             if self.of(session).identity.owner:
                 self._end(self.of(session))
@@ -300,12 +317,14 @@ class ClientStates:
 
     def on_login(self, session: Session, name: bytes, password: bytes) -> None:
         """Switches the client to node connections of the user that the router has just authenticated."""
-        if isinstance(session, Client):
+        if uses_proxy(session):
             self.change(session, name=name, password=password)
+        elif isinstance(session, RedirectedClient):
+            session.login = name, password
 
     def on_certified(self, session: Session) -> None:
         """Like `on_login`, for a client that its certificate has logged in. The router vouches for it."""
-        if isinstance(session, Client):
+        if uses_proxy(session):
             self.change(session, name=session.user.name, password=None)
 
     def on_users_changed(self) -> None:

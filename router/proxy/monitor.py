@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from node.command_table import CommandSpec
 from node.commands import commands_by_name, find_command
-from node.engine.proxy.forwarding import Client
+from node.engine.proxy.forwarding import Client, is_plain
 from node.engine.requests.reply import POLL_NAME, CommandError
 from router.proxy.attempts import Attempts
 from router.proxy.command_routing import rule_of
@@ -140,7 +140,7 @@ class Monitor:
             self._pass_on(line)
 
     def _on_own_line(self, session: Session, line: bytes) -> None:
-        if not isinstance(session, Client) or session is self._client:  # a line must not split its own reply
+        if not is_plain(session) or session is self._client:  # a line must not split its own reply
             return
         is_ours = not session.is_metered or session.user.name == session.engine.members_user
         if not is_ours and _read(line)[1] != "multi":  # a node shows that, with the rest of the transaction

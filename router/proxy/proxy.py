@@ -129,6 +129,7 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, CommandError, Failure
 from node.network.boundary import boundary
 from node.network.endpoints import member_address
+from router.commands import SHOW_THE_ROLE
 from router.dump import sync
 from router.dump.commands import DumpCommands
 from router.failures import failed_shards
@@ -171,6 +172,7 @@ if TYPE_CHECKING:
     from gossip.topology import Topology
     from node.config.config import Config
     from node.engine.memcached.conversation import Memcached
+    from node.engine.proxy.redirecting import RedirectedClient
     from node.engine.requests.session import Session
     from router.siblings.links import SiblingLinks
 
@@ -358,6 +360,13 @@ class Proxy:
         client.speak(memcached)
         return client
 
+    def prepare(self, client: RedirectedClient) -> bool:
+        """Gives a redirected client node connections for its present state. Returns False if it cannot."""
+        if config_set.conflict_of(self._config, "the proxy"):
+            return False
+        self.states.follow(client, replace(self._unset_layout, isolated=True))
+        return True
+
     def gone(self, session: Session) -> None:
         """Called by the pump when a connection has ended."""
         self.states.gone(session)
@@ -502,8 +511,6 @@ class Proxy:
             self.states.changes.expect(client)
         elif client.subscribed and "while_subscribed" not in commands_by_name()[name].internal_flags:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
-        elif name == "role":  # to its clients the proxy is one primary without replicas
-            client.unblock([b"master", 0, []])
         elif name == "ping" and client.subscribed:
             client.finish(ping(words))
         elif name == "ping":
@@ -538,15 +545,13 @@ class Proxy:
                 )
             if name == "hello" and words[1:3] == [b"ROUTER", b"SUBSCRIBERS"]:
                 raise CommandError("ERR only a node takes shared subscriptions: use SUBSCRIBE")
-            reply = run_here(client, words)
+            reply = SHOW_THE_ROLE[name](client, words) if name in SHOW_THE_ROLE else run_here(client, words)
         except CommandError as error:
             return client.unblock(error.failure)
         if reply is BLOCKED:  # a background job answers
             return None
         if name in ("hello", "reset"):
             self._use_login(client, name)
-        if name == "hello" and isinstance(reply, dict):
-            reply = {**reply, b"mode": b"standalone"}  # to its clients the proxy is a single server
         return client.unblock(reply)
 
     def _use_login(self, client: Client, name: str) -> None:

@@ -19,7 +19,7 @@ from client.topology import Address, BadView, parse_address
 from gossip.slots import SLOT_COUNT
 from node.commands.cluster import MEMBER_NOTE
 from node.context import process_of
-from node.engine.proxy.forwarding import Client
+from node.engine.proxy.forwarding import is_plain
 from node.engine.requests.reply import POLL_NAME, Reply, Verbatim
 from node.network.endpoints import client_port
 
@@ -55,7 +55,7 @@ def show_members_to(session: Session) -> None:
 def is_application(session: Session) -> bool:
     """Whether this is a client of the proxy, and none of our tools."""
     is_tool = session.name == POLL_NAME or not {MEMBER_NOTE, _TOOL_NOTE}.isdisjoint(session.notes or ())
-    return isinstance(session, Client) and not is_tool
+    return is_plain(session) and not is_tool
 
 
 def naming_the_proxy(spec: CommandSpec) -> CommandSpec:

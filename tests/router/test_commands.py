@@ -4,13 +4,13 @@ import pytest
 
 from node.command_table import CommandSpec, KeySpec, command
 from node.commands import all_commands
-from router.commands import has_keys, redirect, refuse, router_commands, stays
+from router.commands import SHOW_THE_ROLE, has_keys, redirect, refuse, router_commands, stays
 
 ROWS = all_commands()
 # A row that is added later must be put on one side deliberately, by its group or its keys.
 REFUSED = {
     "keys", "scan", "randomkey", "dbsize", "flushdb", "flushall", "swapdb",
-    "failover", "pfselftest", "psync", "replconf", "replicaof", "role", "slaveof", "sync", "wait", "waitaof",
+    "failover", "pfselftest", "psync", "replconf", "replicaof", "slaveof", "sync", "wait", "waitaof",
     "backup", "bgrewriteaof", "bgsave", "lastsave", "save", "function", "monitor", "psubscribe",
     "publish", "pubsub", "punsubscribe", "script", "subscribe", "unsubscribe", "follow",
     "commandlog", "hotkeys",
@@ -33,6 +33,7 @@ def test_only_keyless_commands_on_data_are_refused() -> None:
                 assert each.handler is (refuse if each.word == "stats" else redirect)
         elif spec.name not in {
             *REFUSED,
+            *SHOW_THE_ROLE,
             "acl",
             "cluster",
             "asking",

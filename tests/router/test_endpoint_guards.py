@@ -223,7 +223,7 @@ async def test_only_a_client_without_a_node_counts_as_being_accepted(router):
 
 async def test_suspended_endpoints_close_their_clients_and_refuse_connections(router):
     pump = router.process.pump
-    cut_off = CutOff(pump, ClientPorts(router.process.config, pump), router.endpoints)
+    cut_off = CutOff(pump, ClientPorts(router.process.config, pump), router.endpoints, None)
     for _ in range(2):
         assert await router.leads_to("primary") == "a"
         cut_off.review(is_cut_off=True, backlog=10)

@@ -107,17 +107,10 @@ async def test_what_a_client_sends_on_its_own(tmp_path: Path) -> None:
             b"tcp_port:%d" % port,
         ):
             assert line in info.split(b"\r\n")
-        for words in (
-            ("DBSIZE",),
-            ("FLUSHALL",),
-            ("SCAN", "0"),
-            ("KEYS", "*"),
-            ("RANDOMKEY",),
-            ("WAIT", "0", "0"),
-        ):
-            reply = await ask(port, *words)
-            assert isinstance(reply, ErrorReply)
-            assert reply.text.startswith(f"ERR {words[0]} needs data, and this is a router")
+        for words in (("DBSIZE",), ("FLUSHALL",), ("KEYS", "*"), ("RANDOMKEY",)):
+            assert (await ask(port, *words)).text.startswith("CLUSTERDOWN")  # it has no cluster yet
+        refusal = await ask(port, "BACKUP", "LIST")
+        assert refusal.text.startswith("ERR BACKUP needs data, and this is a router")
         assert router.engine.keyspace.size(0) == 0
 
 

@@ -1,9 +1,12 @@
+from typing import TypeGuard
+
 from node.engine.proxy.pipeline import Pipeline
 
 class Client(Pipeline):
     """A client that sees the whole cluster as one server. See forwarding.pyx."""
 
     subscribed: bool
+    is_redirected: bool
     is_watching: bool
     def take_transaction(self) -> tuple[int, list[list[bytes]]]: ...
     @property
@@ -15,4 +18,6 @@ class Client(Pipeline):
     def has_request_under_way(self) -> bool: ...
     def finish(self, reply: bytes) -> None: ...
 
+def is_plain(session: object) -> bool: ...
+def uses_proxy(session: object) -> TypeGuard[Client]: ...
 def pass_pings_to_python(passes: bool) -> None: ...

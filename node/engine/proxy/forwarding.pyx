@@ -97,6 +97,16 @@ def pass_pings_to_python(bint passes):
     _passes_pings = passes
 
 
+def is_plain(session):
+    """Whether this is a client that takes the router for a single server."""
+    return isinstance(session, Client) and not (<Client> session).is_redirected
+
+
+def uses_proxy(session):
+    """Whether this is a client with node connections. A redirected one gets them when it needs them."""
+    return isinstance(session, Client) and (<Client> session).pool.links is not None
+
+
 # The row of the request in argv; None if the request is malformed, or needs a login first.
 cdef inline Command _find_command(Client client):
     cdef Command command
@@ -396,6 +406,9 @@ cdef class Client(Pipeline):
             parser_drop_arrived(parser, &self.keyspace.store.values)
         parser_restart(parser)
         return TAKEN
+
+    cdef Command _command(self):
+        return _find_command(self)
 
     @property
     def has_request_under_way(self):

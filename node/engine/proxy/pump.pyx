@@ -76,6 +76,10 @@ cdef inline bint _leads_to_node(Session session) noexcept:
     return isinstance(session, (Backend, CarriedNode))
 
 
+cdef inline bint _is_plain(Session session) noexcept:
+    return isinstance(session, Client) and not (<Client> session).is_redirected
+
+
 cdef inline bint _has_got_all(Session session) except -1:
     cdef Client client = session if isinstance(session, Client) else None
     return client is not None and client.is_dismissed and not client.is_gone and client.out.used_bytes == client.out_sent
@@ -122,11 +126,11 @@ cdef class ProxyPump(Pump):
             reset_at_close(fd, True)  # after a close or a crash its requests are resent or given up, so they must not arrive later
         if isinstance(session, Client):
             (<Client> session).departures = self.departures
-            self.forwarded_count += 1
+        self.forwarded_count += _is_plain(session)
 
     cdef int _release(self, Session session) except -1:
         self._node_count -= _leads_to_node(session)
-        self.forwarded_count -= isinstance(session, Client)
+        self.forwarded_count -= _is_plain(session)
         if self.departures.leavers and isinstance(session, Client):
             self.departures.remove(<Client> session)
         return Pump._release(self, session)
@@ -144,9 +148,9 @@ cdef class ProxyPump(Pump):
             shutdown(fd, SHUT_RDWR)
 
     def suspend_listeners(self, spared):
-        """Makes the kernel refuse new clients at the TCP ports that forward, except at those with the protocol `spared`."""
+        """Makes the kernel refuse new clients at the TCP ports that forward, except at those with a protocol in `spared`."""
         cdef tcp_info info
-        self._suspended = [fd for fd, protocol in self._protocols.items() if protocol is not spared and read_tcp_info(fd, &info)]
+        self._suspended = [fd for fd, protocol in self._protocols.items() if protocol not in spared and read_tcp_info(fd, &info)]
         for fd in self._suspended:
             self.poller.remove(fd)
             self._listeners[fd] = True  # so that no tick watches it again
