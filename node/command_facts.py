@@ -62,22 +62,16 @@ BY_HANDLER: Final = KeyEvent(source="handler")
 NO_EVENT: Final = KeyEvent(source="none")
 
 
-# A second run changes the reply or the data: SET NX reports which client was first, ZADD INCR adds again.
+# With these options, a write's reply or effect depends on the key's earlier state.
 COMPARISONS: Final = frozenset({b"ifeq", b"ifne", b"ifdeq", b"ifdne"})
-CONDITIONAL_OPTIONS: Final = COMPARISONS | {b"nx", b"xx", b"get", b"incr", b"gt", b"lt", b"lease"}
+CONDITIONAL_OPTIONS: Final = COMPARISONS | {b"nx", b"xx", b"get", b"gt", b"lt", b"lease"}
 
-
-@dataclass(frozen=True, slots=True)
-class UnlessConditional:
-    """A retry is safe unless one of `options` appears at position `begin` or later."""
-
-    begin: int
-    options: frozenset[bytes] = CONDITIONAL_OPTIONS
-
-
-# A retry is safe unless the first key, which the command overwrites, is also one of its sources.
-UNLESS_OWN_SOURCE: Final = "unless_own_source"
-Retry: TypeAlias = bool | UnlessConditional | Literal["unless_own_source"]
+UNLESS_CONDITIONAL: Final = "unless_conditional"  # a retry is safe without those options
+# A blocking pop goes on waiting at its primary's successor. What the failed primary took for it is lost with
+# or without that. This is not for a pop that leaves its job in a list or group: a close tells its worker to
+# look there.
+WHILE_WAITING: Final = "while_waiting"
+Retry: TypeAlias = bool | Literal["unless_conditional", "while_waiting"]
 
 
 # A rule that begins with `split_` also lets a following cluster apply the command to a part of its keys.

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from node.command_facts import (
     COMPARISONS,
+    CONDITIONAL_OPTIONS,
     INTERNAL_FLAGS,
-    UNLESS_OWN_SOURCE,
+    UNLESS_CONDITIONAL,
     ConsoleRule,
     FanOut,
     FollowRule,
@@ -27,7 +28,6 @@ from node.command_facts import (
     ReportJoin,
     Retry,
     Timeout,
-    UnlessConditional,
 )
 from node.engine.requests.reply import Reply
 
@@ -143,8 +143,9 @@ class CommandSpec:
         arguments: the syntax, in the notation of `node.commands.syntax`.
         replaced_by, deprecated_since: set together.
         event: the keyspace notification. Required for a write with keys.
-        retry: whether the proxy may resend the command when it is unknown whether a node ran it. Required for
-            a write with keys. Without it, only commands that change no data are resent.
+        retry: whether the proxy may resend the command when it is unknown whether a node ran it. A second run
+            must give the same reply and data. Required for a write with keys. Without it, only commands that
+            change no data are resent.
         proxy: how the proxy routes the command. Required if it can have several keys.
         fan_out: set if the proxy sends the command to all primaries.
         report: set if the proxy joins its own reply with those of all primaries.
@@ -217,18 +218,19 @@ class CommandSpec:
                 return sub
         return None
 
+    def is_conditional(self, words: Sequence[bytes]) -> bool:
+        """Whether one of CONDITIONAL_OPTIONS follows the arguments that every call has."""
+        return not CONDITIONAL_OPTIONS.isdisjoint(map(bytes.lower, words[abs(self.arity) :]))
+
     def may_retry(self, words: Sequence[bytes]) -> bool:
         """Whether the row allows the proxy to send this call a second time."""
-        if isinstance(self.retry, UnlessConditional):
-            return not any(word.lower() in self.retry.options for word in words[self.retry.begin :])
-        if self.retry == UNLESS_OWN_SOURCE:
-            destination, *sources = (words[at] for at in self.key_positions(words))
-            return destination not in sources
+        if self.retry == UNLESS_CONDITIONAL:
+            return not self.is_conditional(words)
         if self.retry is None:
             return self.flags.isdisjoint(("write", "may_replicate")) and (
                 "readonly" in self.flags or not (self.key_specs or "may_replicate" in self.internal_flags)
             )
-        return bool(self.retry)
+        return self.retry is True
 
     @property
     def splits_by_key(self) -> bool:

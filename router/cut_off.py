@@ -1,10 +1,10 @@
 """Sends clients on to other routers, while this one has lost the cluster for longer than a hiccup.
 
 Many clients try their next address only if a connection is refused. So the ports for applications stop
-listening. The first port stays open for operators: if it is a proxy, an application gets an error there at
-its first PING or request for data, and is closed.
+listening. The first port stays open for operators: if it is a proxy, an application is closed there at its
+first PING or request for data.
 
-Ports that a launcher keeps open are their clients' only address. They go on listening, and give errors.
+Ports that a launcher keeps open are their clients' only address. They go on listening, and do the same.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 REASON: Final = "this router reaches no majority of the voters"
-REFUSAL: Final = b"CLUSTERDOWN %b: try another" % REASON.encode()
 
 
 class CutOff:
@@ -75,4 +74,7 @@ class CutOff:
         if not self._is_cut_off:
             end_trial(session)
             return None
-        return None if is_for_operators(session, command, words) else REFUSAL
+        if is_for_operators(session, command, words):
+            return None
+        session.close_after_reply(REASON)
+        return b""  # no error, because libraries would not reconnect (proxy/outages.py)

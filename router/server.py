@@ -496,7 +496,9 @@ class Router:
             now_ms = boottime_ms()
             is_starting = now_ms - self.started_ms < health.node_timeout_ms
             serves_reads = self.config.flag("cluster-allow-reads-when-down")
-            is_cut_off = health.is_cut_off and not (is_starting or serves_reads)
+            is_cut_off = health.is_cut_off and not (
+                is_starting or serves_reads or self.proxy.outages.are_all_stalled
+            )
             looks = looks + 1 if is_cut_off else 0
             backlog = self.config.integer("tcp-backlog") or BACKLOG
             KEPT.deposit()

@@ -11,11 +11,12 @@ from typing import Final
 
 from node.cluster.time_limits import DIAL_S
 
-# --- the proxy's clock (proxy/proxy.py, wait_clock.py, busy_nodes.py, healed_cuts.py) -------------------
+# --- the proxy's clock (proxy/proxy.py, wait_clock.py, busy_nodes.py, healed_cuts.py, outages.py) -------
 
 TICK_MS_MAX: Final = 100
 REVIEW_MS: Final = 1_000  # between two looks at borrowed connections, WAITs and tokens
 STOOD_STILL_MS: Final = 10 * TICK_MS_MAX  # a router that has missed so many ticks did not run
+STALL_S: Final = 0.5  # a primary that gossip does not hear, and that answers no PING for so long, is stalled
 ASK_AFTER_MS_MAX: Final = 500
 ASK_FOR_MS: Final = REVIEW_MS + ASK_AFTER_MS_MAX  # longer than the time between two reports of a silence
 

@@ -16,6 +16,11 @@ REFUSAL_REMEDY: Final = (
     "If a limit is the cause, raise it: each waiting client takes one of its node's maxclients, and two of"
     " the router's open files (ulimit -Hn)."
 )
+SPLITS: Final = "router-split-batches"
+SPLIT_REMEDY: Final = (
+    "Or, to split a transaction that only reads, or only sets, deletes and expires, into parts that other"
+    f" clients may see alone, run: grapevine config set {SPLITS} yes"
+)
 HINT_MARK: Final = "clients lose work: "  # in a router's log
 LOSES_WORK: Final = "An application that ignores this error loses its work"
 

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
+from client.inspection.crossslot import SPLITS
+from client.settings import values_at
 from client.units import duration, size
 from deploy.access_options import add_access
 from deploy.commands.common_options import database, whole_number
@@ -17,6 +19,7 @@ from deploy.commands.target import any_member
 from deploy.following.acceptance import accepting, refusal, unaccepted
 from deploy.operations.database_kind import DatabaseChange
 from deploy.operations.kind_check import check_change
+from deploy.operations.settings import change_settings, cluster_members
 from node.config.argument_parser import Parser
 from node.engine.data.database_layout import Place
 
@@ -26,6 +29,11 @@ if TYPE_CHECKING:
 
 PROBLEMS: Final = ("memory", "traffic")
 AGAIN: Final = "No key is lost, and the same command finishes the change"
+SPLIT: Final = f"with {SPLITS} yes, simple ones across slots are split, and other clients may see a part"
+NOT_SPLIT: Final = (
+    f"those across slots get CROSSSLOT. set_many and redis-py's pipeline() need {SPLITS} yes, which"
+    " --split-batches sets"
+)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -39,8 +47,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--watch", type=whole_number, default=3, metavar="S",
         help="first watch its requests with MONITOR for this many seconds (default: %(default)s)",
     )  # fmt: skip
+    spread.add_argument(
+        "--split-batches", action="store_true",
+        help=f"first set {SPLITS} yes, which set_many and redis-py's pipeline() need in a spread database",
+    )  # fmt: skip
     whole = actions.add_parser("whole", help="put a database on one shard, where any keys work together")
-    whole.set_defaults(watch=0)
+    whole.set_defaults(watch=0, split_batches=False)
     for each in (spread, whole):
         each.add_argument("number", type=database, metavar="N", help="the database")
         each.add_argument(
@@ -58,19 +70,26 @@ def _problems(text: str) -> list[str]:
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
     target = Place(options.number, whole=options.action == "whole")
-    change = DatabaseChange(any_member(options), target, screen.progress)
+    address = any_member(options)
+    change = DatabaseChange(address, target, screen.progress)
     try:
         plan = trio.run(partial(change.plan, waits=not options.dry_run))
         if plan is None:
             screen.note(f"database {target.number} is {target.kind}")
+        else:
+            _check(plan, options, screen)
+        if options.dry_run:
             return 0
-        _check(plan, options, screen)
+        if plan is not None and not screen.goes_on():
+            return 1
+
+        # Before the change, so that no client meets a refusal in between.
+        if options.split_batches:
+            change_settings(trio.run(cluster_members, address), [(SPLITS, "yes")], (), screen, dry_run=False)
     except Failed as error:
         screen.failed(f"{error}. Nothing was changed")
         return 1
-    if options.dry_run:
-        return 0
-    return _perform(change, target, options.accept, screen) if screen.goes_on() else 1
+    return 0 if plan is None else _perform(change, target, options.accept, screen)
 
 
 def _check(plan: KindPlan, options: argparse.Namespace, screen: Screen) -> None:
@@ -79,11 +98,16 @@ def _check(plan: KindPlan, options: argparse.Namespace, screen: Screen) -> None:
     where = f"the shard of {plan.home.view.address}" if is_one else f"{len(plan.shards)} shards"
     screen.note(f"database {plan.target.number}: {plan.keys:,} keys ({size(plan.size_bytes)}) go to {where}")
     screen.note(f"pause: its clients wait for about {duration(math.ceil(plan.pause_s))}")
+
+    splits_batches = options.split_batches or trio.run(values_at, plan.home.view).get(SPLITS) == "yes"
+    if not plan.target.whole:
+        screen.note(f"transactions: {SPLIT if splits_batches else NOT_SPLIT}")
     if shortage := plan.shortage():
         raise Failed(shortage)
 
     screen.progress("looking at the traffic")
-    findings = accepting(trio.run(check_change, plan, options.watch), options.accept)
+    check = partial(check_change, plan, options.watch, splits_batches=splits_batches)
+    findings = accepting(trio.run(check), options.accept)
     screen.quiet()
     names = {each.name for each in findings}
     if "memory" not in names:

@@ -57,6 +57,8 @@ class Advice:
             return "no: it is whole at the source"
         if names := traffic.crossing.get(number):
             return f"no: {listed(names)} across slots"
+        if number in traffic.batching:
+            return "only with router-split-batches yes: MULTI across slots"
         if names := traffic.used & ACROSS_DATABASES:
             return f"no: {listed(names)} across databases"
         if self._databases[number].has_stored_names and not self.source.has_slots:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final
 
+from client.inspection.crossslot import SPLIT_REMEDY, SPLITS
 from client.inspection.databases import layout_of
 from client.inspection.finding import Finding
 from client.inspection.namespace_usage import node_usage
@@ -56,7 +57,7 @@ async def check_parity(old: Layout, new: Layout, traffic: Traffic) -> list[Findi
         text = f"{old.side} {_SAVES[before]}, but {new.side} {_SAVES[after]}, so a restart can lose more"
         found.append(Finding(f"{text}: give it the same parameters", name="persistence"))
     if new.has_slots and not old.has_slots:
-        found += _slots(new, traffic)
+        found += _slots(new, traffic, splits_batches=await config_of(new, SPLITS) == "yes")
         if (await entrances(new)).plain is None:
             text = f"{new.side} has no port for clients without cluster support: set router-proxy-port"
             found.append(Finding(f"{text} at a router", name="no-proxy"))
@@ -122,7 +123,7 @@ def evictions(old: Layout, new: Layout) -> Iterator[Finding]:
             )
 
 
-def _slots(new: Layout, traffic: Traffic) -> Iterator[Finding]:
+def _slots(new: Layout, traffic: Traffic, *, splits_batches: bool) -> Iterator[Finding]:
     layout = layout_of(new.primaries[0])
     for number in sorted(
         layout.spread & (traffic.databases if traffic.requests else {0, *traffic.databases})
@@ -132,6 +133,9 @@ def _slots(new: Layout, traffic: Traffic) -> Iterator[Finding]:
         if crossing := traffic.crossing.get(number):
             text = f"database {number} is spread here, so its clients' {listed(crossing)} would get CROSSSLOT"
             yield Finding(f"{text}. {remedy}", name=name, blocks=True)
+        elif number in traffic.batching and not splits_batches:
+            text = f"database {number} is spread here, so its clients' MULTI would get CROSSSLOT"
+            yield Finding(f"{text}. {remedy}. {SPLIT_REMEDY}", name=name, blocks=True)
         elif traffic.is_unknown(number):
             text = (
                 f"database {number} is spread here, and the source's clients use {listed(traffic.suspects)}."

@@ -55,6 +55,7 @@ class Traffic:
         watched_s: for how long MONITOR has run. refusal: why it could not.
         requests: the number of watched requests with keys, by database.
         crossing: by database, the watched commands that would fail if it were spread.
+        batching: the databases with watched transactions that would need `router-split-batches`.
     """
 
     def __init__(self, used: set[str], *, whole: int | None = None) -> None:
@@ -66,6 +67,7 @@ class Traffic:
         self.refusal = ""
         self.requests = Counter[int]()
         self.crossing: dict[int, set[str]] = defaultdict(set)
+        self.batching: set[int] = set()
         self._seen: set[str] = set()
         self._watched_slots: dict[bytes, set[int]] = defaultdict(set)
         self._transactions: dict[bytes, _Unit] = {}
@@ -122,11 +124,11 @@ class Traffic:
         self._script = _Unit(spec.name, slots) if spec.group == "scripting" else None
         if len(slots) > 1 and _needs_one_slot(spec):
             self.crossing[database].add(spec.name)
-        if self._ends_crossing_transaction(client, spec, words, slots):
+        if self._ends_crossing_transaction(database, client, spec, words, slots):
             self.crossing[database].add("multi")
 
     def _ends_crossing_transaction(
-        self, client: bytes, spec: CommandSpec, words: list[bytes], slots: set[int]
+        self, database: int, client: bytes, spec: CommandSpec, words: list[bytes], slots: set[int]
     ) -> bool:
         name = spec.name
         if name == "watch":
@@ -136,7 +138,9 @@ class Traffic:
         elif name in ("exec", "discard", "unwatch"):
             watched, ended = self._watched_slots.pop(client, set()), self._transactions.pop(client, None)
             if ended is not None and len(watched | ended.slots) > 1:
-                return bool(watched) or not _is_batch(ended.queued)
+                if watched or not _is_batch(ended.queued):
+                    return True
+                self.batching.add(database)
         elif (transaction := self._transactions.get(client)) is not None:
             transaction.slots |= slots
             transaction.queued.append(words)

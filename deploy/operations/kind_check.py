@@ -19,11 +19,12 @@ if TYPE_CHECKING:
     from deploy.operations.kind_plan import KindPlan
 
 
-async def check_change(plan: KindPlan, watch_s: float) -> list[Finding]:
+async def check_change(plan: KindPlan, watch_s: float, *, splits_batches: bool) -> list[Finding]:
     """Raises Failed if a primary does not answer.
 
     Args:
         watch_s: for how long MONITOR watches a database that is to be spread; 0: not at all.
+        splits_batches: `router-split-batches` is on, or will be.
     """
     number, views = plan.target.number, [each.view for each in plan.shards]
     side = Side((plan.home.view.address,), present_login(), present_tls())
@@ -35,7 +36,7 @@ async def check_change(plan: KindPlan, watch_s: float) -> list[Finding]:
         return [*found, *_direct_clients(number, [each for each in lists if isinstance(each, bytes)])]
     traffic = Traffic(await used_commands(Layout(side, (plan.home.view,))), whole=number)
     await watch_server(traffic, side, plan.home.view.address, watch_s)
-    return [*found, *_against_spreading(number, traffic)]
+    return [*found, *_against_spreading(number, traffic, splits_batches=splits_batches)]
 
 
 def _direct_clients(number: int, client_lists: list[bytes]) -> Iterator[Finding]:
@@ -47,7 +48,7 @@ def _direct_clients(number: int, client_lists: list[bytes]) -> Iterator[Finding]
         yield Finding(text, name="traffic", blocks=True)
 
 
-def _against_spreading(number: int, traffic: Traffic) -> Iterator[Finding]:
+def _against_spreading(number: int, traffic: Traffic, *, splits_batches: bool) -> Iterator[Finding]:
     if names := traffic.crossing.get(number):
         yield Finding(
             f"clients use {listed(names)} across slots, which a spread database refuses",
@@ -60,6 +61,9 @@ def _against_spreading(number: int, traffic: Traffic) -> Iterator[Finding]:
             name="traffic",
             blocks=True,
         )
+    elif number in traffic.batching and not splits_batches:
+        text = "clients use MULTI across slots, which a spread database refuses without --split-batches"
+        yield Finding(text, name="traffic", blocks=True)
     elif unseen := traffic.suspects if traffic.is_unknown(number) else traffic.unseen_suspects:
         advice = traffic.refusal or "a longer --watch may tell"
         text = f"its shard has run {listed(unseen)}, perhaps with this database's keys of several slots"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.command_facts import KeyEvent, UnlessConditional
+from node.command_facts import KeyEvent
 from node.command_table import KeySpec, command
 
 _geo = partial(command, group="geo", categories="geo")
@@ -41,7 +41,7 @@ COMMANDS = (
         arguments="key:key [condition=(NX | XX)] [change=CH]"
         " longitude_latitude_member=(longitude:double latitude:double member:string)...",
         complexity="O(log N) for each place",
-        event=KeyEvent("z", "zadd"), retry=UnlessConditional(2),
+        event=KeyEvent("z", "zadd"), retry=False,
         summary="Adds members with their coordinates to a sorted set.",
     ),
     _geo(

@@ -22,7 +22,7 @@ COMMANDS = (
         "hset", -4, "write denyoom fast",
         keys=_UPDATE, since="2.0.0", arguments="key:key field_value=(field:string value:string)...",
         complexity=_EACH,
-        event=KeyEvent("h", "hset"), retry=True,
+        event=KeyEvent("h", "hset"), retry=False,
         summary="Stores fields of a hash; returns how many of them are new.",
     ),
     _hash(
@@ -36,7 +36,7 @@ COMMANDS = (
         keys=_UPDATE, since="2.0.0", arguments="key:key field_value=(field:string value:string)...",
         complexity=_EACH,
         deprecated_since="4.0.0", replaced_by="`HSET` with multiple field-value pairs",
-        event=KeyEvent("h", "hset"), retry=True,
+        event=KeyEvent("h", "hset"), retry=False,
         summary="Stores fields of a hash; the old form of HSET, which returns OK.",
     ),
     _hash(
@@ -87,7 +87,7 @@ COMMANDS = (
         "hdel", -3, "write fast",
         keys=_DELETE, since="2.0.0", arguments="key:key field:string...",
         complexity=_EACH,
-        event=KeyEvent("h", "hdel"), retry=True,
+        event=KeyEvent("h", "hdel"), retry=False,
         summary="Deletes fields; a hash without fields is deleted too.",
     ),
     _hash(

@@ -202,7 +202,8 @@ COMMANDS = (
             ),
             _hotkeys(
                 "hotkeys|start", -2, _ADMIN,
-                handler=start, tips=_SPECIAL, fan_out="one_succeeded",  # only the slots' owner accepts SLOTS
+                handler=start, tips=_SPECIAL, retry=False,
+                fan_out="one_succeeded",  # only the slots' owner accepts SLOTS
                 arguments="METRICS metrics=(count:integer [CPU] [NET]) [COUNT k:integer]"
                 " [DURATION seconds:integer] [SAMPLE ratio:integer]"
                 " [SLOTS slots=(count:integer slot:integer...)]",
@@ -210,7 +211,7 @@ COMMANDS = (
             ),
             _hotkeys(
                 "hotkeys|stop", 2, _ADMIN,
-                handler=stop, tips=_SPECIAL, fan_out="any_value",
+                handler=stop, tips=_SPECIAL, retry=False, fan_out="any_value",
                 summary="Stops measuring and keeps the results.",
             ),
         ),

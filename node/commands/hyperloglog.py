@@ -14,7 +14,7 @@ COMMANDS = (
         "pfadd", -2, "write denyoom fast",
         keys=(KeySpec("RW insert"),), since="2.8.9", arguments="key:key [element:string...]",
         complexity="O(1) for each element",
-        event=KeyEvent("$", "pfadd"), retry=True,
+        event=KeyEvent("$", "pfadd"), retry=False,
         summary="Adds elements to a HyperLogLog; returns whether its estimate may have changed.",
     ),
     _sketch(
@@ -37,7 +37,7 @@ COMMANDS = (
         keys=(KeySpec("RW access insert"), KeySpec("RO access", begin=2, last=-1)),
         since="2.8.9", arguments="destkey:key sourcekey:key...",
         complexity="O(N) in the number of keys",
-        event=KeyEvent("$", "pfadd"), retry=True, proxy="same_slot",
+        event=KeyEvent("$", "pfadd"), retry=False, proxy="same_slot",
         summary="Combines several HyperLogLogs into one.",
     ),
     _sketch(

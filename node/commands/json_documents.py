@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.command_facts import KeyEvent, UnlessConditional
+from node.command_facts import KeyEvent
 from node.command_table import CommandSpec, KeySpec, command
 from node.commands.help import help_row
 
@@ -35,14 +35,14 @@ COMMANDS = (
         "json.set", -4, "write denyoom",
         internal_flags="stoppable",
         keys=(KeySpec("RW update"),), arguments=f"{_PATH} json:string [condition=(NX | XX)]",
-        event=KeyEvent("d", "json.set"), retry=UnlessConditional(4),
+        event=KeyEvent("d", "json.set"), retry=False,
         summary="Stores a JSON document, or sets the values at a path.",
     ),
     _json(
         "json.mset", -4, "write denyoom",
         internal_flags="stoppable",
         keys=(KeySpec("RW update", last=-1, step=3),), arguments=f"data=({_PATH} json:string)...",
-        event=KeyEvent("d", "json.mset"), retry=True, proxy="split_in_python",
+        event=KeyEvent("d", "json.mset"), retry=False, proxy="split_in_python",
         summary="Sets values in several documents: all of them or none.",
     ),
     _json(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.command_facts import KeyEvent, UnlessConditional
+from node.command_facts import KeyEvent
 from node.command_table import KeySpec, command
 from node.commands.help import help_row
 
@@ -41,14 +41,14 @@ COMMANDS = (
         "del", -2, "write",
         keys=_REMOVE_ALL, since="1.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity="O(N) in the number of keys and of the elements they hold",
-        event=_DELETED, retry=True, proxy="split_sum", internal_flags="batch_write key_only",
+        event=_DELETED, retry=False, proxy="split_sum", internal_flags="batch_write key_only",
         summary="Deletes keys; returns how many there were.",
     ),
     _key(
         "unlink", -2, "write fast",
         keys=_REMOVE_ALL, since="4.0.0", arguments="key:key...", tips=_ADDED_UP,
         complexity=_PER_KEY,
-        event=_DELETED, retry=True, proxy="split_sum", internal_flags="batch_write key_only",
+        event=_DELETED, retry=False, proxy="split_sum", internal_flags="batch_write key_only",
         summary="Deletes keys and frees large values incrementally.",
     ),
     _key(
@@ -139,7 +139,7 @@ COMMANDS = (
         _key(
             name, -3, "write fast",
             keys=_UPDATE, since=since, arguments=f"key:key {time} {_CONDITION}",
-            event=KeyEvent("g", "expire", del_only=True), retry=UnlessConditional(3),
+            event=KeyEvent("g", "expire", del_only=True), retry=False,
             internal_flags="batch_write key_only",
             summary=f"Lets a key expire {when}.",
         )
@@ -153,7 +153,7 @@ COMMANDS = (
     _key(
         "persist", 2, "write fast",
         keys=_UPDATE, since="2.2.0", arguments="key:key",
-        event=KeyEvent("g", "persist"), retry=True, internal_flags="batch_write key_only",
+        event=KeyEvent("g", "persist"), retry=False, internal_flags="batch_write key_only",
         summary="Removes the expiry of a key.",
     ),
     _key(

@@ -185,7 +185,7 @@ COMMANDS = (
                 "latency|reset", -2, _ADMIN,
                 handler=reset, tips="request_policy:all_nodes response_policy:agg_sum",
                 arguments="[event:string...]",
-                report="total",
+                report="total", retry=False,
                 summary="Forgets the samples of some events, or of all.",
             ),
         ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.command_facts import ByWord, KeyEvent
+from node.command_facts import WHILE_WAITING, ByWord, KeyEvent
 from node.command_table import KeySpec, command
 
 _list = partial(command, group="list", categories="list")
@@ -61,7 +61,7 @@ COMMANDS = (
         "lset", 4, "write denyoom",
         keys=(KeySpec("RW update"),), since="1.0.0", arguments="key:key index:integer element:string",
         complexity="O(N/450) in the distance from the nearer end; O(1) at the ends",
-        event=KeyEvent("l", "lset"), retry=True,
+        event=KeyEvent("l", "lset"), retry=False,
         summary="Replaces the element at an index.",
     ),
     _list(
@@ -145,14 +145,14 @@ COMMANDS = (
         "blpop", -3, "write blocking",
         keys=_TAKE_ANY, since="2.0.0", arguments="key:key... timeout:double",
         complexity="O(N) in the number of keys",
-        event=KeyEvent("l", "lpop"), retry=False, proxy="same_slot", timeout="last_s",
+        event=KeyEvent("l", "lpop"), retry=WHILE_WAITING, proxy="same_slot", timeout="last_s",
         summary="Takes the first element of the first of several lists that exists; waits for one.",
     ),
     _list(
         "brpop", -3, "write blocking",
         keys=_TAKE_ANY, since="2.0.0", arguments="key:key... timeout:double",
         complexity="O(N) in the number of keys",
-        event=KeyEvent("l", "rpop"), retry=False, proxy="same_slot", timeout="last_s",
+        event=KeyEvent("l", "rpop"), retry=WHILE_WAITING, proxy="same_slot", timeout="last_s",
         summary="Takes the last element of the first of several lists that exists; waits for one.",
     ),
     _list(
@@ -179,7 +179,7 @@ COMMANDS = (
         ),
         complexity="O(N+M) in the numbers of keys and of elements answered",
         event=KeyEvent("l", ByWord(2, _POPS, counted=True)),
-        retry=False, proxy="same_slot", timeout="first_s",
+        retry=WHILE_WAITING, proxy="same_slot", timeout="first_s",
         summary="Like LMPOP, but blocks until one of the lists exists.",
     ),
 )  # fmt: skip

@@ -55,13 +55,13 @@ COMMANDS = (
     _server(
         "bgsave", -1, "admin noscript no_async_loading",
         handler=save_beside, since="1.0.0", arguments="[operation=(SCHEDULE | CANCEL)]",
-        fan_out="all_succeeded",
+        fan_out="all_succeeded", retry=False,
         summary="Begins to write all data to disk.",
     ),
     _server(
         "bgrewriteaof", 1, "admin noscript no_async_loading",
         handler=rewrite_log, since="1.0.0",
-        fan_out="all_succeeded",
+        fan_out="all_succeeded", retry=False,
         summary="Starts compacting the append-only log.",
     ),
     _server(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.command_facts import UNLESS_OWN_SOURCE, KeyEvent
+from node.command_facts import KeyEvent
 from node.command_table import KeySpec, command
 
 _set = partial(command, group="set", categories="set")
@@ -19,14 +19,14 @@ COMMANDS = (
         "sadd", -3, "write denyoom fast",
         keys=(KeySpec("RW insert"),), since="1.0.0", arguments="key:key member:string...",
         complexity="O(N) in the number of members that are added",
-        event=KeyEvent("s", "sadd"), retry=True,
+        event=KeyEvent("s", "sadd"), retry=False,
         summary="Adds members to a set; returns how many of them are new.",
     ),
     _set(
         "srem", -3, "write fast",
         keys=(KeySpec("RW delete"),), since="1.0.0", arguments="key:key member:string...",
         complexity="O(N) in the number of members that are removed",
-        event=KeyEvent("s", "srem"), retry=True,
+        event=KeyEvent("s", "srem"), retry=False,
         summary="Removes members; a set without members is deleted.",
     ),
     _set(
@@ -85,7 +85,7 @@ COMMANDS = (
         internal_flags="stoppable",
         keys=(KeySpec("OW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
         complexity="O(N*M) in the size of the smallest set and the number of sets",
-        event=KeyEvent("s", "sinterstore", del_only=True), retry=True, proxy="same_slot",
+        event=KeyEvent("s", "sinterstore", del_only=True), retry=False, proxy="same_slot",
         summary="Stores what all the sets have in common; returns how many members that is.",
     ),
     _set(
@@ -108,7 +108,7 @@ COMMANDS = (
         internal_flags="stoppable",
         keys=(KeySpec("OW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
         complexity="O(N) in the size of all the sets",
-        event=KeyEvent("s", "sunionstore", del_only=True), retry=True, proxy="same_slot",
+        event=KeyEvent("s", "sunionstore", del_only=True), retry=False, proxy="same_slot",
         summary="Stores what is in at least one of the sets; returns how many members that is.",
     ),
     _set(
@@ -123,7 +123,7 @@ COMMANDS = (
         internal_flags="stoppable",
         keys=(KeySpec("OW update"), _SOURCES), since="1.0.0", arguments="destination:key key:key...",
         complexity="O(N) in the size of all the sets",
-        event=KeyEvent("s", "sdiffstore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
+        event=KeyEvent("s", "sdiffstore", del_only=True), retry=False, proxy="same_slot",
         summary="Stores what is in the first set and in no other one; returns how many members that is.",
     ),
     _set(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from node.command_facts import UNLESS_OWN_SOURCE, ByWord, KeyEvent, UnlessConditional
+from node.command_facts import WHILE_WAITING, ByWord, KeyEvent
 from node.command_table import KeySpec, command
 
 _sorted_set = partial(command, group="sorted-set", categories="sortedset")
@@ -46,7 +46,7 @@ COMMANDS = (
         arguments="key:key [condition=(NX | XX)] [comparison=(GT | LT)] [change=CH] [increment=INCR]"
         " score_member=(score:double member:string)...",
         complexity=_EACH,
-        event=KeyEvent("z", _zadd_event), retry=UnlessConditional(2),
+        event=KeyEvent("z", _zadd_event), retry=False,
         summary="Adds members with their scores, or updates existing scores.",
     ),
     _sorted_set(
@@ -60,7 +60,7 @@ COMMANDS = (
         "zrem", -3, "write fast",
         keys=_DELETE, since="1.2.0", arguments="key:key member:string...",
         complexity=_EACH,
-        event=KeyEvent("z", "zrem"), retry=True,
+        event=KeyEvent("z", "zrem"), retry=False,
         summary="Removes members; a set without members is deleted too.",
     ),
     _sorted_set(
@@ -151,7 +151,7 @@ COMMANDS = (
         keys=_INTO_FROM, since="6.2.0",
         arguments=f"dst:key src:key min:string max:string {_SORTED_BY} {_LIMIT}",
         complexity="O(log N + M log M) with M members stored",
-        event=KeyEvent("z", "zrangestore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
+        event=KeyEvent("z", "zrangestore", del_only=True), retry=False, proxy="same_slot",
         summary="Stores the result of ZRANGE under another key.",
     ),
     _sorted_set(
@@ -165,14 +165,14 @@ COMMANDS = (
         "zremrangebyscore", 4, "write",
         keys=_DELETE, since="1.2.0", arguments="key:key min:double max:double",
         complexity=_REMOVED,
-        event=KeyEvent("z", "zremrangebyscore"), retry=True,
+        event=KeyEvent("z", "zremrangebyscore"), retry=False,
         summary="Removes the members in a score range.",
     ),
     _sorted_set(
         "zremrangebylex", 4, "write",
         keys=_DELETE, since="2.8.9", arguments="key:key min:string max:string",
         complexity=_REMOVED,
-        event=KeyEvent("z", "zremrangebylex"), retry=True,
+        event=KeyEvent("z", "zremrangebylex"), retry=False,
         summary="Removes the members in a lexical range, where all scores are equal.",
     ),
     _sorted_set(
@@ -203,7 +203,7 @@ COMMANDS = (
         keys=(KeySpec("RW access delete", last=-2),), since="5.0.0",
         arguments="key:key... timeout:double",
         complexity="O(log N)",
-        event=KeyEvent("z", "zpopmin"), retry=False, proxy="same_slot", timeout="last_s",
+        event=KeyEvent("z", "zpopmin"), retry=WHILE_WAITING, proxy="same_slot", timeout="last_s",
         summary="Pops the member with the lowest score, waiting for one if there is none.",
     ),
     _sorted_set(
@@ -211,7 +211,7 @@ COMMANDS = (
         keys=(KeySpec("RW access delete", last=-2),), since="5.0.0",
         arguments="key:key... timeout:double",
         complexity="O(log N)",
-        event=KeyEvent("z", "zpopmax"), retry=False, proxy="same_slot", timeout="last_s",
+        event=KeyEvent("z", "zpopmax"), retry=WHILE_WAITING, proxy="same_slot", timeout="last_s",
         summary="Pops the member with the highest score, waiting for one if there is none.",
     ),
     _sorted_set(
@@ -220,7 +220,7 @@ COMMANDS = (
         arguments="timeout:double numkeys:integer key:key... where=(MIN | MAX) [COUNT count:integer]",
         complexity="O(K) keys, and O(log N) for each member",
         event=KeyEvent("z", ByWord(2, _POPS, counted=True)),
-        retry=False, proxy="same_slot", timeout="first_s",
+        retry=WHILE_WAITING, proxy="same_slot", timeout="first_s",
         summary="Pops from the first of several sorted sets that exists, waiting for one if needed.",
     ),
     _sorted_set(
@@ -236,7 +236,7 @@ COMMANDS = (
         keys=_INTO_SEVERAL, since="2.0.0",
         arguments=f"destination:key numkeys:integer key:key... {_WEIGHED}",
         complexity=_MERGED,
-        event=KeyEvent("z", "zunionstore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
+        event=KeyEvent("z", "zunionstore", del_only=True), retry=False, proxy="same_slot",
         summary="Stores the members of any of several sorted sets.",
     ),
     _sorted_set(
@@ -252,7 +252,7 @@ COMMANDS = (
         keys=_INTO_SEVERAL, since="2.0.0",
         arguments=f"destination:key numkeys:integer key:key... {_WEIGHED}",
         complexity="O(N K) in the members of the smallest of K inputs",
-        event=KeyEvent("z", "zinterstore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
+        event=KeyEvent("z", "zinterstore", del_only=True), retry=False, proxy="same_slot",
         summary="Stores the members that several sorted sets have in common.",
     ),
     _sorted_set(
@@ -274,7 +274,7 @@ COMMANDS = (
         internal_flags="stoppable",
         keys=_INTO_SEVERAL, since="6.2.0", arguments="destination:key numkeys:integer key:key...",
         complexity=_MERGED,
-        event=KeyEvent("z", "zdiffstore", del_only=True), retry=UNLESS_OWN_SOURCE, proxy="same_slot",
+        event=KeyEvent("z", "zdiffstore", del_only=True), retry=False, proxy="same_slot",
         summary="Stores the members of the first of several sorted sets that no other has.",
     ),
     _sorted_set(

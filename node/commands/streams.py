@@ -68,14 +68,14 @@ COMMANDS = (
         "xdel", -3, "write fast",
         keys=_DELETE, since="5.0.0", arguments="key:key id:string...",
         complexity="O(log N) for each id",
-        event=KeyEvent("t", "xdel"), retry=True,
+        event=KeyEvent("t", "xdel"), retry=False,
         summary="Removes entries by their ids.",
     ),
     _stream(
         "xdelex", -5, "write fast",
         keys=_DELETE, since="8.2.0", arguments=f"key:key {_REFERENCES} {_IDS}",
         complexity="O(log N) for each id; with DELREF or ACKED, for each id and group",
-        event=KeyEvent("t", "xdel"), retry=True,
+        event=KeyEvent("t", "xdel"), retry=False,
         summary="Removes entries by their ids, with a rule for those that groups still refer to.",
     ),
     _stream(
@@ -83,7 +83,7 @@ COMMANDS = (
         keys=(KeySpec("RW update delete"),), since="8.2.0",
         arguments=f"key:key group:string {_REFERENCES} {_IDS}",
         complexity="O(log N) for each id; with DELREF or ACKED, for each id and group",
-        event=KeyEvent("t", "xdel"), retry=True,
+        event=KeyEvent("t", "xdel"), retry=False,
         summary="Acknowledges entries for a group and removes them from the stream.",
     ),
     _stream(
@@ -91,7 +91,7 @@ COMMANDS = (
         keys=_UPDATE, since="8.6.0",
         arguments="key:key [IDMP-DURATION duration:integer] [IDMP-MAXSIZE maxsize:integer]",
         complexity="O(N) in the number of producers if a value changes",
-        event=NO_EVENT, retry=True,
+        event=NO_EVENT, retry=False,
         summary="Sets how long and how many idempotent ids a stream keeps for each producer.",
     ),
     _stream(
@@ -107,7 +107,7 @@ COMMANDS = (
             "key:key last-id:string [ENTRIESADDED entries_added:integer]"
             " [MAXDELETEDID max_deleted_entry_id:string]"
         ),
-        event=KeyEvent("t", "xsetid", metadata=True), retry=True,
+        event=KeyEvent("t", "xsetid", metadata=True), retry=False,
         summary="Sets a stream's last id, count of added entries and highest deleted id.",
     ),
     _stream(
@@ -183,7 +183,7 @@ COMMANDS = (
         "xack", -4, "write fast",
         keys=_UPDATE, since="5.0.0", arguments="key:key group:string id:string...",
         complexity="O(log N) for each id in the number of pending entries",
-        event=NO_EVENT, retry=True,
+        event=NO_EVENT, retry=False,
         summary="Acknowledges entries, so that they stop being pending.",
     ),
     _stream(

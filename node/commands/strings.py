@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from node.command_facts import BY_HANDLER, KeyEvent, UnlessConditional
+from node.command_facts import BY_HANDLER, UNLESS_CONDITIONAL, KeyEvent
 from node.command_table import KeySpec, command
 from node.commands.syntax import EXPIRY
 
@@ -39,7 +39,7 @@ COMMANDS = (
         arguments=f"key:key value:string [condition=(NX | XX | {_IF})] [GET]"
         f" [expiration=({EXPIRY} | KEEPTTL)]"
         " [STALE stale:integer] [tags=(TAGS numtags:integer tag:string...)] [LEASE lease:string]",
-        event=KeyEvent("$", "set", expire="option", no_del=True), retry=UnlessConditional(3),
+        event=KeyEvent("$", "set", expire="option", no_del=True), retry=UNLESS_CONDITIONAL,
         internal_flags="batch_write",
         summary="Stores a value, with optional conditions and expiry.",
     ),
@@ -79,7 +79,7 @@ COMMANDS = (
         "delex", -2, "write fast",
         keys=(KeySpec("RW delete variable_flags"),), since="8.4.0", arguments=f"key:key [condition=({_IF})]",
         complexity="O(N) in the length of the value",
-        event=_DELETED, retry=UnlessConditional(2), internal_flags="batch_write",
+        event=_DELETED, retry=False, internal_flags="batch_write",
         summary="Deletes a key if its value or digest meets a condition.",
     ),
     _string(
@@ -101,7 +101,7 @@ COMMANDS = (
         arguments=f"key:key [expiration=({EXPIRY} | PERSIST)]"
         " [lease=(LEASE milliseconds:integer | RELEASE lease:string)]",
         event=KeyEvent("g", _getex_event, del_only=True),
-        retry=UnlessConditional(2, frozenset({b"exat", b"pxat", b"lease", b"release"})),
+        retry=False,
         summary="Returns a key's value and sets or removes its expiry.",
     ),
     _string(
@@ -137,7 +137,7 @@ COMMANDS = (
         complexity="O(N) in the number of keys",
         tips="request_policy:multi_shard response_policy:all_succeeded",
         event=KeyEvent("$", "set", expire="option", no_del=True),
-        retry=UnlessConditional(4), proxy="split_in_python", internal_flags="batch_write key_only",
+        retry=UNLESS_CONDITIONAL, proxy="split_in_python", internal_flags="batch_write key_only",
         summary="Stores several values with one expiry; with NX or XX, all of them or none.",
     ),
     _string(
@@ -169,7 +169,7 @@ COMMANDS = (
         "setrange", 4, "write denyoom",
         keys=(KeySpec("RW update"),), since="2.2.0", arguments="key:key offset:integer value:string",
         complexity="O(N) in the length of the written part and of the gap before it",
-        event=KeyEvent("$", "setrange"), retry=True,
+        event=KeyEvent("$", "setrange"), retry=False,
         summary="Overwrites part of a value; a gap is filled with zero bytes.",
     ),
     _string(

@@ -24,19 +24,19 @@ COMMANDS = (
         arguments=f"key:key [REDUCE dimensions:integer] vector=({_VECTOR}) element:string [CAS]"
         " [quantization=(NOQUANT | BIN | Q8)] [EF candidates:integer] [SETATTR attributes:string]"
         " [M links:integer]",
-        event=KeyEvent("d", "vadd"), retry=True,
+        event=KeyEvent("d", "vadd"), retry=False,
         summary="Adds an element to a vector set, or replaces its vector.",
     ),
     _vectors(
         "vrem", 3, "write",
         keys=(KeySpec("RW delete"),), arguments="key:key element:string",
-        event=KeyEvent("d", "vrem"), retry=True,
+        event=KeyEvent("d", "vrem"), retry=False,
         summary="Removes an element from a vector set.",
     ),
     _vectors(
         "vsetattr", 4, "write fast",
         keys=(KeySpec("RW update"),), arguments="key:key element:string attributes:string",
-        event=KeyEvent("d", "vsetattr"), retry=True,
+        event=KeyEvent("d", "vsetattr"), retry=False,
         summary="Sets the JSON attributes of an element; an empty string removes them.",
     ),
     _vectors(

@@ -678,14 +678,15 @@ ROUTER_PARAMETERS = (
     ),
     Parameter(
         "router-timeout-ms", Integer(100, 600000), 10000, unit="ms", grapevine_only=True,
-        doc="With `router-mode proxy`, how long a request waits for a node's reply, including failovers and"
-        " slot migrations, but not a long script or command. After that the client gets an error."
+        doc="At the proxy, how long a request waits for a node's reply, including failovers and slot"
+        " migrations, but not a long script or a stalled primary. After that the client is disconnected."
         " Give nodes and routers the same value.",
     ),
     Parameter(
-        "router-split-batches", _YES_NO, True, grapevine_only=True,
-        doc="In a spread database, the proxy splits a simple transaction by slot (docs/use/endpoints.md)."
-        " `no`: it fails with `CROSSSLOT`, like any other with keys of several slots.",
+        "router-split-batches", _YES_NO, False, grapevine_only=True,
+        doc="In a spread database, the proxy splits a simple transaction by slot (docs/use/endpoints.md), so"
+        " other clients may see a part of it. `no`: it fails with `CROSSSLOT`, like any other with keys of"
+        " several slots.",
     ),
     Parameter(
         "router-hot-key-ms", Integer(0, 1000), 0, unit="ms", grapevine_only=True,

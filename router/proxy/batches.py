@@ -1,4 +1,4 @@
-"""Runs a transaction with keys of several slots, if it is only a batch.
+"""Runs a transaction with keys of several slots, if it is only a batch and `router-split-batches` is on.
 
 Cache libraries wrap their `set_many`, `get_many` and `delete_many` in MULTI. No command of such a batch
 depends on another key, so it becomes one transaction for each slot. That gives the promise of a split MSET: a
@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
+from client.inspection.crossslot import SPLITS
 from client.resp import encode_array, encode_command
 from gossip.slots import slot_of
 from node.commands import find_command
 from node.engine.requests.databases import name_refusal
 from node.engine.requests.reply import CommandError
 from router.proxy import fan_out
-from router.proxy.crossslot import CROSSSLOT
+from router.proxy.crossslot import CROSSSLOT, NOT_SPLIT
 from router.proxy.split import check_groups, join_of_parts, parts_of
 
 if TYPE_CHECKING:
@@ -124,11 +125,11 @@ def _is_plain_read(spec: CommandSpec) -> bool:
 
 
 def _is_plain_write(spec: CommandSpec, words: list[bytes], positions: list[int]) -> bool:
-    """Whether it sets, deletes or expires without a condition. A condition also forbids a retry."""
+    """Whether it sets, deletes or expires without a condition."""
     if "batch_write" not in spec.internal_flags:
         return False
     # The other keys and values may look like options.
-    return spec.may_retry(spec.part(words, positions[:1]) if len(positions) > 1 else words)
+    return not spec.is_conditional(spec.part(words, positions[:1]) if len(positions) > 1 else words)
 
 
 def _results(reply: bytes, count: int) -> Iterator[bytes]:
@@ -189,8 +190,9 @@ class Batches:
         """
         lead = client.lead
         client.lead = None
-        if not self._config.flag("router-split-batches"):
-            raise CommandError(CROSSSLOT)
+        if not self._config.flag(SPLITS):
+            raise CommandError(NOT_SPLIT)
+
         plan = Plan()
         for number, words in enumerate(queued, 1):
             plan.add(words)

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from client.inspection.crossslot import LOSES_WORK
+from client.inspection.crossslot import LOSES_WORK, SPLIT_REMEDY
 from router.hints import Hints
 
 if TYPE_CHECKING:
@@ -17,6 +17,18 @@ if TYPE_CHECKING:
 
 # The proxy adds the remedy, which depends on the client's database.
 CROSSSLOT: Final = b"CROSSSLOT Keys in request don't hash to the same slot"
+NOT_SPLIT: Final = CROSSSLOT + b": a transaction"  # likewise, and it names `router-split-batches` too
+
+
+class _Case(NamedTuple):
+    time_s: int
+    command: str
+    remedy: str
+    may_split: bool
+
+    @property
+    def remedies(self) -> str:
+        return f"{self.remedy}. {SPLIT_REMEDY}" if self.may_split else self.remedy
 
 
 class CrossSlotErrors:
@@ -24,25 +36,33 @@ class CrossSlotErrors:
 
     def __init__(self) -> None:
         self._count = 0
-        self._last: dict[int, tuple[int, str, str]] = {}  # the time, command and remedy; the newest is last
+        self._last: dict[int, _Case] = {}  # the newest is last
         self._hints = Hints()
 
-    def record(self, command: str, client: str, database: int, layout: DatabaseLayout) -> None:
-        """`client`: its address."""
-        now_s = int(time.time())
-        remedy = layout.crossslot_remedy(database)
+    def record(
+        self, command: str, client: str, database: int, layout: DatabaseLayout, *, may_split: bool = False
+    ) -> str:
+        """Returns the remedy.
+
+        Args:
+            client: its address.
+            may_split: `router-split-batches` is off, and might have let the request run.
+        """
+        case = _Case(int(time.time()), command, layout.crossslot_remedy(database), may_split)
         self._count += 1
         self._last.pop(database, None)
-        self._last[database] = now_s, command, remedy
-        text = f"{command.upper()} of {client} got CROSSSLOT. {LOSES_WORK}: {remedy}"
-        self._hints.give(database, text, now_s)
+        self._last[database] = case
 
-    def info_fields(self, layout: DatabaseLayout) -> Iterator[tuple[str, object]]:
-        """The count, and the last case whose remedy has not been applied."""
+        text = f"{command.upper()} of {client} got CROSSSLOT. {LOSES_WORK}: {case.remedies}"
+        self._hints.give(database, text, case.time_s)
+        return case.remedies
+
+    def info_fields(self, layout: DatabaseLayout, *, splits: bool = False) -> Iterator[tuple[str, object]]:
+        """The count, and the last case without an applied remedy. `splits`: `router-split-batches` is on."""
         yield "grapevine_crossslot_errors", self._count
-        for database, (last_s, command, remedy) in reversed(self._last.items()):
-            if remedy == layout.crossslot_remedy(database):
-                yield "grapevine_crossslot_last_time", last_s
-                yield "grapevine_crossslot_last_command", command
-                yield "grapevine_crossslot_remedy", remedy
+        for database, case in reversed(self._last.items()):
+            if case.remedy == layout.crossslot_remedy(database) and not (case.may_split and splits):
+                yield "grapevine_crossslot_last_time", case.time_s
+                yield "grapevine_crossslot_last_command", case.command
+                yield "grapevine_crossslot_remedy", case.remedies
                 return

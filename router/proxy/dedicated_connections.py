@@ -16,7 +16,7 @@ import trio
 from client.resp import encode_command
 from client.topology import parse_address
 from gossip.slots import slot_of
-from node.command_facts import Timeout
+from node.command_facts import WHILE_WAITING, Timeout
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend
 from node.engine.proxy.blocking_commands import block_without_task, receipt_for
@@ -69,6 +69,11 @@ def slot_for(client: Client, keys: Sequence[bytes], otherwise: int) -> int:
 def _timeout_of(words: Sequence[bytes]) -> Timeout | None:
     spec = find_command(words)
     return None if spec is None else spec.timeout
+
+
+def _may_wait_on(words: Sequence[bytes]) -> bool:
+    spec = find_command(words)
+    return spec is not None and spec.retry == WHILE_WAITING
 
 
 def waits(words: Sequence[bytes]) -> bool:
@@ -206,7 +211,7 @@ class DedicatedConnections:
             del self.parked[client]
 
     async def wait(self, request: Request) -> bytes:
-        """Runs a blocking command such as BLPOP. After a failover it blocks on at the new primary."""
+        """Runs a blocking command such as BLPOP. A read or a plain pop outlasts a failover."""
         client, links, _, words = request
         keys = list(keys_of([words]))
         slot = slot_for(client, keys, client.id % 16_384)
@@ -244,8 +249,8 @@ class DedicatedConnections:
         Args:
             takes_from: a key of the command, if it is a write.
         Raises:
-            Broken: the write may have run, and was not just waiting at a primary that has been replaced. Or
-                the client has left, and the command would have to wait.
+            Broken: the write may have run, and was no plain pop that waited at a primary which has been
+                replaced. Or the client has left, and the command would have to wait.
             WaitsOn: it has reached a new node.
         """
         wait = client.node_wait
@@ -303,7 +308,8 @@ class DedicatedConnections:
             if reply == UNKNOWN and client.leaves:
                 raise Broken
             if reply == UNKNOWN and takes_from is not None:
-                if receipts[0] in BROKEN or attempts.target is not None:
+                was_waiting = receipts[0] not in BROKEN and attempts.target is None
+                if not (was_waiting and _may_wait_on(words)):
                     raise Broken
                 if not is_stopped and not await self._was_replaced(links, backend, takes_from, slot):
                     raise Broken

@@ -114,6 +114,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from client.inspection.crossslot import SPLITS
 from node.command_facts import ProxyRule
 from node.commands import all_commands, commands_by_name
 from node.commands.arguments import shown
@@ -149,7 +150,7 @@ from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
 from router.proxy.confirmations import Confirmations, Doubtful, check_transaction
 from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
-from router.proxy.crossslot import CROSSSLOT, CrossSlotErrors
+from router.proxy.crossslot import CROSSSLOT, NOT_SPLIT, CrossSlotErrors
 from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
 from router.proxy.healed_cuts import HealedCuts
 from router.proxy.identity import Identity
@@ -157,6 +158,7 @@ from router.proxy.late_replies import LateReplies
 from router.proxy.memcached import WholeCluster
 from router.proxy.monitoring import Monitoring
 from router.proxy.node_connections import LoginRefused, serving
+from router.proxy.outages import Outages
 from router.proxy.pubsub import ping
 from router.proxy.request import Request, run_here
 from router.proxy.retries import NODE_BROKE, Broken, Retries
@@ -235,12 +237,14 @@ class Proxy:
 
         # The parts that reach the nodes.
         timeout_ms = partial(config.integer, "router-timeout-ms")
-        self._retries = Retries(pump, self._begin_task, timeout_ms)
+        self.outages = Outages(config, self._begin_task)
+        self._retries = Retries(pump, self._begin_task, timeout_ms, self.outages)
         self._batches = Batches(config, self._retries)
         self.on_client: Callable[[Client], None] = lambda _: None
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
+        self.states.clock.is_stalled = lambda: self.outages.is_stalled
         member = process_with(engine).cluster
         assert member is not None
         self._caught = CaughtReplies(pump, self.states, self._begin_task)
@@ -337,7 +341,7 @@ class Proxy:
         yield "grapevine_node_connections", len(self._pump.sessions) - clients
         yield "grapevine_router_database", self._config.integer("router-database")
         yield "grapevine_split_batches", self._batches.count
-        yield from self._crossslot.info_fields(self._engine.database_layout)
+        yield from self._crossslot.info_fields(self._engine.database_layout, splits=self._config.flag(SPLITS))
         if self._dump is not None:
             yield from self._dump.warning_fields()
 
@@ -379,6 +383,7 @@ class Proxy:
         pool.handle_in_python = self._handle_in_python
         pool.on_failed_attempt = self._take_over
         pool.needs_all_shards = needs_all_shards
+        pool.closes_in_outage = self.outages.closes
         pool.hot = self.hot
         pool.scripts = self._scripts
         self._needed.set()
@@ -400,6 +405,7 @@ class Proxy:
         self._relieved |= {member_address(each) for each in unharmed if each is not None}
         self._relieved = (self._relieved & routes.nodes).difference(routes.owners)
         self.states.apply_routes(replace(routes, relieved=self._relieved))
+        self.outages.apply_routes(routes)
 
         # A connection on which a worker waits is silent anyway, so only the bus shows its cut.
         for address in routes.unheard - self._unheard if self.states.has_links else ():
@@ -529,8 +535,13 @@ class Proxy:
             return True
         return name in TRACKING_INFO and not self.states.of(client).identity.tracking
 
-    def _note_crossslot(self, client: Client, name: str) -> None:
-        self._crossslot.record(name, client.address, client.database_number, self._engine.database_layout)
+    def _note_crossslot(self, client: Client, name: str, *, may_split: bool = False) -> str:
+        """Returns the remedy."""
+        layout = self._engine.database_layout
+        may_split = may_split and not layout.is_whole(client.database_number)
+        return self._crossslot.record(
+            name, client.address, client.database_number, layout, may_split=may_split
+        )
 
     def _own(self, client: Client, name: str, words: list[bytes]) -> None:
         """Answers with the router's own command handler."""
@@ -595,9 +606,9 @@ class Proxy:
                 reply = await audited(client, name, words, partial(self._ways[rule], request))
             except CommandError as error:
                 text = error.failure.text
-                if text == CROSSSLOT:
-                    self._note_crossslot(client, name)
-                    text = client.crossslot_error
+                if text in (CROSSSLOT, NOT_SPLIT):
+                    remedy = self._note_crossslot(client, name, may_split=text == NOT_SPLIT)
+                    text = b"%b: %b" % (CROSSSLOT, remedy.encode())
                 reply = b"-%b\r\n" % text
             except LoginRefused as error:
                 reply = error.reply
@@ -613,6 +624,11 @@ class Proxy:
             except Exception:  # a bug must fail only this request, not the router
                 log.exception("%s broke", name)
                 reply = b"-ERR internal error: the log has the details\r\n"
+
+            # An administrator's command keeps its error, which says what became of the change.
+            if self.outages.closes(client, reply) and "admin" not in commands_by_name()[name].flags:
+                client.close_after_reply(reply[1:-2].decode("latin-1"))
+                return
 
             client.finish(reply)
             if links.is_untracked:

@@ -233,7 +233,14 @@ class SharedSubscriptions(SubscriptionChanges):
             if change.client.leaves:
                 self.pump.close(change.client, MISSED)
             elif passed_ms > timeout_ms and not is_paused:
-                self.refuse(change, timed_out(change.subscriptions[0].slot, passed_ms))
+                self._time_out(change, timed_out(change.subscriptions[0].slot, passed_ms))
+
+    def _time_out(self, change: Change, error: bytes) -> None:
+        closes = self.links.pool.closes_in_outage
+        if closes is not None and closes(change.client, error):
+            self.pump.close(change.client, error[1:-2].decode("latin-1"))
+        else:
+            self.refuse(change, error)
 
     def end(self) -> None:
         """Closes its node connections and its clients."""

@@ -1,59 +1,39 @@
 """Decides which unanswered requests may run a second time.
 
-A command's row says whether the command alone is safe to repeat. That is not enough for a pipeline or a
-transaction, because the later commands may have run too: a second `LRANGE k 0 -1`, `DEL k` returns nothing.
+A command's row says whether the command alone gives the same reply and data again: a read does, and so does
+a plain SET. That is not enough for a pipeline or a transaction, because the later commands may have run too:
+in a second `GET k`, `SET k 1`, the read would see the write.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-from node.command_table import CommandSpec
 from node.commands import find_command
 
 Words: TypeAlias = Sequence[bytes]
-Aspect: TypeAlias = tuple[bytes, str]  # a key, and its "value", "expiry" or "existence"
 
 # Memcached requests that are safe to resend, unless they have one of these meta flags: compare cas, set cas,
-# invalidate, mode, create on miss, recache.
-MEMCACHED_READS: Final = frozenset(b"get gets gat gats mg me".split())
-MEMCACHED_OVERWRITES: Final = frozenset(b"set delete ms md".split())
-MEMCACHED_TOUCHES: Final = frozenset(b"gat gats touch".split())
+# invalidate, mode, create on miss, recache. With T, a read changes the expiry.
+MEMCACHED_READS: Final = frozenset(b"get gets mg me".split())
+MEMCACHED_OVERWRITES: Final = frozenset(b"set ms".split())
 MEMCACHED_KEYLESS: Final = frozenset(b"flush_all stats".split())
 UNREPEATABLE_LETTERS: Final = b"CEIMNR"
 BINARY_READS: Final = (b"\x80\x00", b"\x80\x09", b"\x80\x0c", b"\x80\x0d")  # magic and opcode of the gets
 
 
-@dataclass(slots=True)
-class Footprint:
-    """What one command does to its keys.
-
-    Attributes:
-        observes: the aspects on which its reply or its effect depends. Counts in a reply are left out.
-        changes: the aspects that it may change.
-        decides: those of `changes` whose earlier state does not matter afterwards.
-        is_global: it reads or changes a whole database.
-    """
+class Footprint(NamedTuple):
+    """The keys that one command reads and changes. `is_global`: it uses a whole database."""
 
     is_repeatable: bool
-    observes: set[Aspect] = field(default_factory=set)
-    changes: set[Aspect] = field(default_factory=set)
-    decides: set[Aspect] = field(default_factory=set)
+    reads: frozenset[bytes] = frozenset()
+    changes: frozenset[bytes] = frozenset()
     is_global: bool = False
 
-    def overwrite(self, key: bytes) -> None:
-        self.changes |= _whole(key)
-        self.decides |= _whole(key)
-
-    def expire(self, key: bytes, *, may_delete: bool) -> None:
-        self.observes.add((key, "existence"))
-        self.changes |= _whole(key) if may_delete else {(key, "expiry")}
-
-
-def _whole(key: bytes) -> set[Aspect]:
-    return {(key, "value"), (key, "expiry"), (key, "existence")}
+    @property
+    def keys(self) -> frozenset[bytes]:
+        return self.reads | self.changes
 
 
 def commands_of(request: bytes) -> Iterator[list[bytes]]:
@@ -79,48 +59,26 @@ def footprint_of(words: Words) -> Footprint:
     spec = find_command(words)
     if spec is None or not spec.accepts(len(words)):  # a lease, or an error
         return Footprint(is_repeatable=False)
-    found = Footprint(spec.may_retry(words))
+
     keys = [(words[at], access.split()) for at, access in spec.keys_of(words) if access != "not_key"]
-    found.is_global = not keys and "keyspace" in spec.categories
-
-    only_expires = found.is_repeatable and (spec.group == "generic" or spec.name == "getex")
-    for key, access in keys:
-        if "RO" in access or "access" in access:
-            found.observes |= _whole(key) if spec.group == "generic" else {(key, "value")}
-        if "OW" in access or "RM" in access:
-            found.overwrite(key)
-        elif "RW" in access and only_expires:
-            found.expire(key, may_delete=_may_be_past(spec, words))
-        elif "RW" in access:
-            found.changes |= _whole(key)
-            found.decides |= set() if "delete" in access else {(key, "existence")}
-    return found
-
-
-def _may_be_past(spec: CommandSpec, words: Words) -> bool:
-    return spec.name.endswith("at") or any(word.startswith((b"-", b"0")) for word in words[2:])
+    return Footprint(
+        spec.may_retry(words),
+        reads=frozenset(key for key, access in keys if "RO" in access),
+        changes=frozenset(key for key, access in keys if "RO" not in access),
+        is_global=not keys and "keyspace" in spec.categories,
+    )
 
 
 def _of_memcached(words: Words) -> Footprint:
-    key = words[2] if len(words) > 2 else b""
+    keys = frozenset(words[2:3])
     line = b"get" if words[1].startswith(BINARY_READS) else words[1].partition(b"\n")[0]
     verb, *rest = line.split() or [b""]
-    flags = rest[1:] if len(verb) == 2 else []
-    touches = verb in MEMCACHED_TOUCHES or (verb == b"mg" and any(flag.startswith(b"T") for flag in flags))
-    is_past = touches and any(word.startswith((b"-", b"T-")) for word in rest)
-    known = verb in MEMCACHED_READS | MEMCACHED_OVERWRITES | MEMCACHED_TOUCHES | MEMCACHED_KEYLESS
-    depends_on_state = any(flag[0] in UNREPEATABLE_LETTERS for flag in flags)
-    is_safe = known and not depends_on_state and not is_past
-    if not is_safe:
-        return Footprint(is_repeatable=False, changes=_whole(key))
-    found = Footprint(is_repeatable=True)
-    if verb in MEMCACHED_READS:
-        found.observes.add((key, "value"))
-    if verb in MEMCACHED_OVERWRITES:
-        found.overwrite(key)
-    if touches:
-        found.expire(key, may_delete=False)
-    return found
+    letters = {flag[0] for flag in rest[1:]} if len(verb) == 2 else set()
+    is_plain = letters.isdisjoint(UNREPEATABLE_LETTERS)
+
+    if verb in MEMCACHED_READS and is_plain and ord("T") not in letters:
+        return Footprint(is_repeatable=True, reads=keys)
+    return Footprint(is_plain and verb in MEMCACHED_OVERWRITES | MEMCACHED_KEYLESS, changes=keys)
 
 
 def unrepeatable(footprints: Sequence[Footprint], settled: Sequence[int] = ()) -> set[int]:
@@ -129,23 +87,16 @@ def unrepeatable(footprints: Sequence[Footprint], settled: Sequence[int] = ()) -
     Args:
         settled: the indexes of commands that will not run again in any case.
     """
-    decided: set[Aspect] = set()
-    exposed = []  # for each command: what it observes, and no earlier one has decided
-    for each in footprints:
-        exposed.append(each.observes - decided)
-        if not exposed[-1]:
-            decided |= each.decides
-
     found = set(settled)
-    changed: set[Aspect] = set()  # by the later commands
-    kept: set[Aspect] = set()  # by those of them that do not run again
+    changed: set[bytes] = set()  # by the later commands
+    kept: set[bytes] = set()  # by those of them that do not run again
     for at in reversed(range(len(footprints))):
         each = footprints[at]
-        sees_later_change = exposed[at] & changed
-        meets_kept_change = (each.observes | each.changes) & kept
-        is_safe = each.is_repeatable and not sees_later_change and not meets_kept_change
-        if not is_safe:
+        sees_later_change = not each.reads.isdisjoint(changed)
+        undoes_later_change = not each.changes.isdisjoint(kept)
+        if not each.is_repeatable or sees_later_change or undoes_later_change:
             found.add(at)
+
         changed |= each.changes
         if at in found:
             kept |= each.changes
@@ -155,7 +106,7 @@ def unrepeatable(footprints: Sequence[Footprint], settled: Sequence[int] = ()) -
 def is_repeatable(*commands: Words) -> bool:
     """Whether a command, or all those of a transaction, may run a second time."""
     footprints = list(map(footprint_of, commands))
-    with_data = sum(bool(each.observes or each.changes or each.is_global) for each in footprints)
-    if with_data > 1 and any(each.is_global for each in footprints):
+    with_data = [each for each in footprints if each.keys or each.is_global]
+    if len(with_data) > 1 and any(each.is_global for each in with_data):
         return False
     return not unrepeatable(footprints)

@@ -5,7 +5,7 @@ their keys (departures.pyx), and those that were lost with a connection are not 
 
 A refused request was not executed, so it can be resent. After a broken connection, only the requests that
 may run twice are resent (repeats.py); any other ends the client's connection, as it would without a router.
-But if replies wait behind it, it gets an error, because after a close the client would repeat those requests.
+But if writes have run behind it, it gets an error, because after a close the client would repeat those.
 
 A request that may have caused the failure gets an error instead. That is a suspect (suspect_requests.py), or
 any request that was in flight on two connections that broke. Clients retry after a closed connection, but not
@@ -30,7 +30,7 @@ from node.engine.requests.reply import LEASE_ENDED_MARK
 from node.network.boundary import boundary
 from router.proxy.attempts import WRITES_ELSEWHERE, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
-from router.proxy.repeats import Aspect, commands_of, footprint_of, is_repeatable, unrepeatable
+from router.proxy.repeats import commands_of, footprint_of, is_repeatable, unrepeatable
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.suspect_requests import NOT_RESENT, suspect_error
 from router.time_limits import PAUSES_MS
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from client.topology import Address
     from node.engine.proxy.backends import Backend
     from node.engine.proxy.pump import ProxyPump
+    from router.proxy.outages import Outages
 
 POLL_INTERVAL_S: Final = 1.0
 REFUSALS: Final = (
@@ -90,7 +91,10 @@ class Retries:
         timeout_ms: returns the current limit for a request, over all its attempts.
     """
 
-    def __init__(self, pump: ProxyPump, start: Callable[..., None], timeout_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, pump: ProxyPump, start: Callable[..., None], timeout_ms: Callable[[], int], outages: Outages
+    ) -> None:
+        self._outages = outages
         self._pump = pump
         self._start = start
         self.timeout_ms = timeout_ms
@@ -357,7 +361,7 @@ class Retries:
             self._pump.give_up(client, NODE_BROKE)
             return False
         if not client.closing:
-            client.answer(each.number, reply)
+            self._answer(client, each.number, reply)
             if request is not each.request:  # the node may not track the key
                 links.forget_copies()
         return not client.closing
@@ -390,12 +394,20 @@ class Retries:
             keeps_outcome = number in final or (is_late and each.was_executed)
 
             if number in errors:
-                client.answer(number, errors[number])
+                self._answer(client, number, errors[number])
             elif keeps_outcome:
-                client.answer(number, SILENCE % (slot, timeout_ms) if why == SILENT else why)
+                self._answer(client, number, SILENCE % (slot, timeout_ms) if why == SILENT else why)
             elif is_late or why.startswith(WRITES_ELSEWHERE):
-                client.answer(number, links.refusal_at(slot) or timed_out(slot, passed_ms, why))
+                self._answer(client, number, links.refusal_at(slot) or timed_out(slot, passed_ms, why))
+            if client.closing:
+                return False
         return client.retry_count > 0
+
+    def _answer(self, client: Client, number: int, reply: bytes) -> None:
+        if self._outages.closes(client, reply) and not client.has_waiting_replies:
+            self._pump.give_up(client, reply[1:-2].decode("latin-1"))
+        else:
+            client.answer(number, reply)
 
 
 def _awaits_resent(client: Client) -> bool:
@@ -432,12 +444,12 @@ def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:
     if not any(each.is_lost or each.was_executed for each in requests):
         return set()
     final = set(blamed)
-    refused_changes: set[Aspect] = set()
+    refused_changes: set[bytes] = set()
     numbers = []
     footprints = []
     for each in requests:
         footprint = footprint_of(list(commands_of(each.request))[-1])
-        if each.was_executed and refused_changes.isdisjoint(footprint.observes | footprint.changes):
+        if each.was_executed and refused_changes.isdisjoint(footprint.keys):
             final.add(each.number)
         if each.is_lost or each.was_executed:
             numbers.append(each.number)
@@ -450,7 +462,8 @@ def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:
 
 def blame(links: NodeConnections, request: bytes, why: bytes, *, lost_before: bool = False) -> bytes | None:
     """The client's error if the request got no reply, and may have been the cause of that."""
-    if why not in (UNKNOWN, SILENT):
+    has_failed = why == UNKNOWN or (why == SILENT and links.identity.reads)  # a silent replica is given up
+    if not has_failed:
         return None
 
     commands = commands_of(request)

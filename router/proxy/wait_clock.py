@@ -12,15 +12,18 @@ if TYPE_CHECKING:
 
 
 class WaitClock:
-    """Leaves out CLIENT PAUSE, a node's long request, a cut that has healed, and our own standstill.
+    """Leaves out CLIENT PAUSE, a node's long request or stall, a cut that has healed, and our own standstill.
 
     Args:
         timeout_ms: returns the current limit for a request.
+    Attributes:
+        is_stalled: returns whether a primary is stalled (outages.py).
     """
 
     def __init__(self, engine: Engine, timeout_ms: Callable[[], int]) -> None:
         self._engine = engine
         self._timeout_ms = timeout_ms
+        self.is_stalled: Callable[[], bool] = lambda: False
         self._read_ms = engine.monotonic_now_ms  # at the last tick
         self._resumed_ms = 0  # the end of the last pause or standstill. No earlier time counts
         self._busy_ms: dict[str, int] = {}  # by address: when the node last said that it is busy
@@ -29,7 +32,7 @@ class WaitClock:
     def tick(self) -> None:
         """Call it several times a second."""
         now_ms = self._engine.monotonic_now_ms
-        if self._engine.paused or now_ms - self._read_ms > STOOD_STILL_MS:
+        if self._engine.paused or self.is_stalled() or now_ms - self._read_ms > STOOD_STILL_MS:
             self._resumed_ms = now_ms
         self._read_ms = now_ms
 

@@ -38,7 +38,9 @@ READS = (
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     with running_cluster(
-        tmp_path_factory.mktemp("cluster"), replicas=0, settings=("router-mode=proxy",)
+        tmp_path_factory.mktemp("cluster"),
+        replicas=0,
+        settings=("router-mode=proxy", "router-split-batches=yes"),
     ) as made:
         made.node(made.router_port).config_set("spread-databases", "0 2")
         yield made
@@ -130,7 +132,11 @@ def test_info_counts_batches_and_a_setting_refuses_them(client: redis.Redis, wir
     assert execute(wire, "GET a", "GET {a}2") == b"*2\r\n$1\r\n1\r\n$-1\r\n"
     client.config_set("router-split-batches", "no")
     try:
-        assert execute(wire, "DEL a", "DEL c").startswith(b"-CROSSSLOT ")
+        error = execute(wire, "DEL a", "DEL c")
+        assert error.startswith(b"-CROSSSLOT ")
+        assert b"grapevine database whole 0" in error
+        assert b"grapevine config set router-split-batches yes" in error
+        assert "router-split-batches" in str(client.info("cluster")["grapevine_crossslot_remedy"])
     finally:
         client.config_set("router-split-batches", "yes")
     for name in ("grapevine_split_batches", "grapevine_crossslot_errors"):
@@ -164,13 +170,17 @@ def test_no_reader_sees_a_value_without_its_ttl(client: redis.Redis) -> None:
 
 @pytest.mark.long
 def test_a_batch_outlives_a_frozen_primary(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, settings=("router-mode=proxy", "router-timeout-ms=30000")) as cluster:
+    settings = ("router-mode=proxy", "router-split-batches=yes", "router-timeout-ms=30000")
+    with running_cluster(tmp_path, settings=settings) as cluster:
         client = cluster.node(cluster.router_port)
         set_many(client, 1)
         pid = cluster.pid(cluster.primaries()[0].port)
+        batch = client.pipeline()
+        for key in PAGES:
+            batch.set(key, 2, ex=900)
         os.kill(pid, signal.SIGSTOP)
         try:
-            set_many(client, 2)
+            assert batch.execute() == [True] * len(PAGES)
         finally:
             os.kill(pid, signal.SIGCONT)
         assert client.mget(PAGES) == [b"2"] * len(PAGES)

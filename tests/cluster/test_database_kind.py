@@ -268,6 +268,25 @@ def test_what_forbids_a_change(cluster):
         assert_refused(cluster, "whole 0", "cluster clients")
 
 
+def test_batches_need_their_option(cluster):
+    client = cluster.node(cluster.router_port, db=1)
+
+    def set_many(_number):
+        return client.pipeline().set("a", 1).set("b", 1).execute()
+
+    status, said = run(cluster, "database spread 1 --watch 0 --dry-run")
+    assert status == 0
+    assert "set_many and redis-py's pipeline() need router-split-batches yes" in said
+
+    try:
+        with repeating(set_many):
+            assert_refused(cluster, "spread 1 --watch 1", "without --split-batches")
+            assert run(cluster, "database spread 1 --watch 1 --split-batches")[0] == 0
+            assert set_many(0) == [True, True]
+    finally:
+        client.config_set("router-split-batches", "no")
+
+
 @pytest.mark.long
 def test_a_full_shard_evicts_nothing_for_the_copy(cluster):
     client = cluster.node(cluster.router_port, db=1)

@@ -98,6 +98,7 @@ cdef class Pool:
     cdef public object handle_in_python  # callable(client, name, words): answers with Client.finish
     cdef public object on_failed_attempt  # the same, for a command whose first attempt was compiled: see Client.take_attempt
     cdef public object needs_all_shards  # callable(words): whether one shard could run only a part of the command
+    cdef public object closes_in_outage  # callable(client, encoded error): whether it is closed in place of that reply; or None
     cdef public object on_missing  # callable(owner): a request has found no connection to that node; or None
     cdef public object on_lanes_busy  # callable(backend): a client waits for one of its lanes
     cdef public object on_throttle_notice  # callable(backend): its node throttles writes, or soon may

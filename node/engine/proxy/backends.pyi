@@ -68,6 +68,7 @@ class Pool:
     handle_in_python: Callable[[Client, str, list[bytes]], None]
     on_failed_attempt: Callable[[Client, str, list[bytes]], None]
     needs_all_shards: Callable[[list[bytes], bool], bool] | None
+    closes_in_outage: Callable[[Any, bytes], bool] | None
     on_missing: Callable[[int], None] | None
     on_lanes_busy: Callable[[Backend], None]
     on_throttle_notice: Callable[[Backend], None]

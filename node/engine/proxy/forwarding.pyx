@@ -178,7 +178,7 @@ cdef bint _waits_for_text(Client client) except -1:
 # Permissions come first, because a request that passes may earn the connection its place.
 cdef bint _refuses_on_trial(Client client, Command command) except -1:
     refusal = refusal_of(client, command, False) or overflow_refusal(client, command)
-    if refusal is not None:
+    if refusal:  # an empty one only closes the connection
         client._reject(command, refusal)
     return refusal is not None
 

@@ -133,13 +133,17 @@ cdef bytes _own_reply(Pipeline client, Request *request):
     return None if request.state == RETRY and (is_refusal_reply(kept) or reply in (UNSENT, UNKNOWN, SILENT)) else reply
 
 
-# One more than the number of the last request whose reply waits for an earlier one; `first` if there is none.
+# One more than the number of the last write whose whole reply waits for an earlier one; `first` if there is none.
 cdef uint64_t _replies_end(Pipeline client) except? 0:
     cdef uint64_t end = client.next
     cdef Request *request
+    cdef Request *head
+    cdef bint is_whole
     while end != client.first:
         request = &client.requests[(end - 1) & (client.room - 1)]
-        if not request.muted and _own_reply(client, request) is not None:
+        head = &client.requests[(end - 1 - request.back) & (client.room - 1)]
+        is_whole = request.join == ROUTING_OWN or head.missing == 0
+        if is_whole and not (request.muted or request.reads) and _own_reply(client, request) is not None:
             end -= 1 + request.back
             return end + client.requests[end & (client.room - 1)].parts
         end -= 1
@@ -436,7 +440,7 @@ cdef class Pipeline(Requester):
         return WAITS
 
     cdef int _wait_for_room(self, int slot) except -1:
-        """Pauses the client until the slot's node has a connection with room. Replies with an error if that takes too long."""
+        """Pauses the client until the slot's node has a connection with room. Closes it or replies with an error if that takes too long."""
         if self.waits_ms == 0:  # a new wait
             self.pending_error = None
         cdef bytes text = self.pending_error or self.pool.unavailable_reason(slot)
@@ -445,7 +449,11 @@ cdef class Pipeline(Requester):
                 return self._wait_for_replies(0)
             if self.in_waiting:  # it must leave this list, or no other pool would take it into its own
                 self.pool.wake()
-            self._refuse(text)
+            if self.pool.closes_in_outage is not None and self.pool.closes_in_outage(self, b"-" + text):
+                self.is_dismissed = True
+                self.close_after_reply(text.decode("latin-1"))
+            else:
+                self._refuse(text)
             return TAKEN
         if self.waits_ms == 0:
             self.waits_ms = max(self.engine.monotonic_ms, 1)
@@ -499,7 +507,7 @@ cdef class Pipeline(Requester):
 
     @property
     def has_waiting_replies(self):
-        """Whether a request has run whose reply waits for an earlier one. After a close, the client would send it again."""
+        """Whether a write has run whose reply waits for an earlier one. After a close, the client would send it again."""
         return _replies_end(self) != self.first
 
     cdef int release_replies(self) except -1:

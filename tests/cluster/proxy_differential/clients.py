@@ -178,8 +178,8 @@ class Client:
         if replies is None and (unit.sets_state or not (was_read or may_drop)):
             return [[unseen]]
         if replies is not None and not (is_unknown or is_refused or (may_drop and not unit.names)):
-            # A pop that was waiting at a primary when that died is sent again.
-            repeats = self.rough and unit.names[:1] in (["blpop"], ["blmove"], ["bzpopmin"])
+            # A plain pop that was waiting at a primary when that died is sent again.
+            repeats = self.rough and unit.names[:1] in (["blpop"], ["bzpopmin"])
             return [[unit], [unseen, unit]] if repeats and self.has_crashes else [[unit]]
         assert may_drop, f"{self.name}: no outcome, although nothing broke: {self._history[-1]}"
         if was_read and unit.names:
@@ -202,10 +202,7 @@ class Client:
             run = [unit for each in choice for unit in each]
             for unit, got in zip(run, self._theirs.ask([prelude, *run])[1:], strict=True):
                 if id(unit) in ours:
-                    pair = [
-                        self.dialect.comparable(unit, each, rough=self.rough)
-                        for each in (ours[id(unit)], got)
-                    ]
+                    pair = [self.dialect.comparable(unit, each) for each in (ours[id(unit)], got)]
                     if pair[0] != pair[1]:
                         yield unit.request, *pair
 

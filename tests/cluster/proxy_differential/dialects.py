@@ -17,7 +17,6 @@ DATABASES = (0, 1, 2, 3)
 USER = ("app", "on", ">secret", "~*[0-9]", "+@all")  # not the keys named `private`
 SCRIPT = "redis.call('APPEND', KEYS[1], ARGV[1]) return redis.call('INCR', KEYS[2])"
 READERS = {"s": "GET", "n": "GET", "p": "GET", "l": "LRANGE", "h": "HGETALL", "e": "SMEMBERS", "z": "ZRANGE"}
-ROUGH_COUNTS = {"del", "sadd", "srem", "hset", "hdel", "zadd", "zrem", "expire", "persist", "sunionstore"}
 
 Key = tuple[int, str]  # with its database
 
@@ -160,8 +159,8 @@ class Resp:
         return reply_end(data, at)
 
     @staticmethod
-    def comparable(unit: Unit, replies: list[bytes], *, rough: bool) -> list[object]:
-        """Errors count by their code. After a broken connection, a count may be that of a second run."""
+    def comparable(unit: Unit, replies: list[bytes]) -> list[object]:
+        """Errors count by their code."""
 
         def plain(name: str, reply: bytes) -> object:
             if reply.startswith(b"-"):
@@ -171,7 +170,7 @@ class Resp:
                 for queued in unit.names[unit.names.index("multi") + 1 : -1]:
                     items.append(plain(queued, reply[at : (at := reply_end(reply, at))]))
                 return items
-            return reply[:1] if name == "hello" or (rough and name in ROUGH_COUNTS) else reply
+            return reply[:1] if name == "hello" else reply
 
         return [plain(name, reply) for name, reply in zip(unit.names, replies, strict=True)]
 
@@ -267,9 +266,8 @@ class Text:
                 return at
 
     @staticmethod
-    def comparable(unit: Unit, replies: list[bytes], *, rough: bool) -> list[object]:
-        if rough and unit.names in (["delete"], ["md"]):
-            return []
+    def comparable(unit: Unit, replies: list[bytes]) -> list[object]:
+        del unit
         replies = [re.sub(rb"^(?:HD|OK) t\d+", b"HD expires", reply) for reply in replies]
         return [b"HD\r\n" if reply == b"OK\r\n" else reply.replace(b" \r\n", b"\r\n") for reply in replies]
 
@@ -322,8 +320,8 @@ class Binary(Text):
         return end
 
     @staticmethod
-    def comparable(unit: Unit, replies: list[bytes], *, rough: bool) -> list[object]:
-        del unit, rough
+    def comparable(unit: Unit, replies: list[bytes]) -> list[object]:
+        del unit
         return [each._replace(cas=0) for each in binary.packets(b"".join(replies))]
 
     @staticmethod

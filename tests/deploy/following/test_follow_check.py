@@ -105,7 +105,8 @@ def queue_and_cache(port):
 
     def serve():
         works(port, "MULTI; SADD queues low; LPUSH low job; EXEC; BRPOP high low 1")
-        works(port, "MULTI; SET a 1 EX 900; SET b 2 EX 900; EXEC", db=1)
+        works(port, "SET a 1 EX 900; SET b 2 EX 900; MGET a b", db=1)
+        works(port, "MULTI; SET a 1 EX 900; SET b 2 EX 900; EXEC", db=2)
 
     def repeat():
         while not ended.wait(0.01):
@@ -133,7 +134,7 @@ def test_a_request_forbids_spreading_exactly_if_the_proxy_refuses_it(name, new):
             assert works(old.port, f"{text}; ECHO end")
             traffic = Traffic(set())
             traffic.note_lines(list(takewhile(lambda line: b'"end"' not in line, lines)))
-            assert bool(traffic.crossing) != works(new.proxy_port, text), text[:80]
+            assert bool(traffic.crossing or traffic.batching) != works(new.proxy_port, text), text[:80]
         lines.close()
     ask(new.proxy_port, "FUNCTION FLUSH")
 
@@ -148,6 +149,7 @@ def test_without_a_cluster_it_ends_with_the_command_for_one(check):
         assert "errorstat_NOPERM" not in ask(old.port, "INFO errorstats")
     assert any(line[:2] == "0 " and line.endswith("no: BRPOP, MULTI across slots") for line in watched)
     assert any(line[:4] == "1 2 " and line.endswith("yes") for line in watched)
+    assert any(line[:4] == "2 2 " and "only with router-split-batches yes" in line for line in watched)
     for part in ("spread-databases=1 ", "'save=900 1'", "=allkeys-lru", "maxmemory=", "DB 0 EVICT no"):
         assert part in watched[-1]
     assert "not seen: the keys of EVAL, which clients have used" in unwatched

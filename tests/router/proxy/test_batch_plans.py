@@ -77,7 +77,9 @@ async def test_a_refused_slot_fails_each_command_that_has_a_key_there():
 @pytest.fixture
 async def cluster(nursery, tmp_path):
     made, port = Cluster(), free_port()
-    await made.start(nursery, tmp_path, "router-timeout-ms=600000", f"router-proxy-port={port}")
+    await made.start(
+        nursery, tmp_path, "router-timeout-ms=600000", "router-split-batches=yes", f"router-proxy-port={port}"
+    )
     await made.client.stream.aclose()
     made.client = Client(await trio.open_tcp_stream("127.0.0.1", port))  # here, databases are kept apart
     yield made

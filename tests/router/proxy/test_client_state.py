@@ -42,7 +42,7 @@ async def test_after_a_broken_connection_only_harmless_commands_are_sent_again(n
             "XREAD STREAMS k 0": 2, "XREADGROUP GROUP g c STREAMS k >": 1,
             "MULTI, GET k, TTL k, EXEC": 2, "MULTI, GET k, INCR k, EXEC": 1, "MULTI, INCR k, GET k, EXEC": 1,
             "WATCH k, MULTI, SET k v, EXEC": 1, "MULTI, LRANGE k 0 -1, DEL k, EXEC": 1,
-            "ZINTERSTORE {k}a 1 {k}b": 2, "ZINTERSTORE k 1 k": 1, "PUBLISH k v": 1, "FUNCTION DELETE f": 1,
+            "SET k v": 2, "DEL k": 1, "SADD k v": 1, "PUBLISH k v": 1, "FUNCTION DELETE f": 1,
         }.items():  # fmt: skip
             received.clear()
             commands = script.split(", ")

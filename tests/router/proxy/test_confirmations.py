@@ -12,7 +12,7 @@ ALL_AT_S, ALL_AT_T = ((0, 16_383, "s"),), ((0, 16_383, "t"),)
 SLOT_OF_S = slot_of(b"s")
 LOADING = b"-LOADING the dataset is being loaded\r\n"
 DEPOSED = b"-UNBLOCKED force unblock from blocking operation, instance state changed\r\n"
-UNCOUNTED = "CLUSTERDOWN a primary has not counted its copies within router-timeout-ms"
+
 MAY_BE_LOST = "a primary has failed, and may have lost this connection's unconfirmed writes"
 
 
@@ -71,7 +71,7 @@ async def test_a_write_to_a_slot_that_has_lost_its_owner_is_not_counted(shards):
     client = await shards.client("SET s 1")
 
     shards.assign(((8192, 16_383, "t"),))
-    assert await client("WAIT 1 0") == UNCOUNTED
+    assert await client("WAIT 1 0") == CLOSED
 
 
 async def test_the_target_of_a_move_key_by_key_counts_for_the_moving_slots_only(shards):
@@ -339,10 +339,7 @@ async def test_a_frozen_primary_confirms_nothing(shards):
     client = await waiting_client(shards, "WAIT 1 500", before=("SET s 1", "SET t 1"))
 
     shards.let_pass(TIMEOUT_MS + 500)
-    assert await client.read() == UNCOUNTED
-
-    shards.promote("s", "c")
-    assert await client("WAIT 1 100") == 0
+    assert await client.read() == CLOSED
 
 
 @pytest.mark.parametrize(
@@ -359,7 +356,7 @@ async def test_after_a_handover_the_successor_gets_the_rest_of_the_time(shards, 
     assert shards.c.asked == [rest]
 
 
-@pytest.mark.parametrize(("last", "reply"), [(LOADING, UNCOUNTED), (1, 1)])
+@pytest.mark.parametrize(("last", "reply"), [(LOADING, CLOSED), (1, 1)])
 async def test_a_shard_may_refuse_until_the_routers_timeout(shards, last, reply):
     client = await waiting_client(shards, "WAIT 1 0", before=("SET s 1", "SET t 1"))
     for _ in range(TIMEOUT_MS // 1000 - 1):
@@ -379,7 +376,7 @@ async def test_the_time_at_a_node_that_never_spoke_counts_towards_the_timeout(sh
 
     shards.let_pass(TIMEOUT_MS)
     await shards.a.asked_on[-1].aclose()
-    assert await client.read() == UNCOUNTED
+    assert await client.read() == CLOSED
 
 
 async def test_client_unblock_gets_the_present_count(shards):

@@ -46,7 +46,13 @@ async def cluster(nursery, tmp_path, monkeypatch):
     monkeypatch.setattr("node.acl.cluster_users.CONFIRM_S", 0)
     made = Cluster()
     made.memcached_port = free_port()
-    await made.start(nursery, tmp_path, "router-timeout-ms=60000", f"memcached-port={made.memcached_port}")
+    await made.start(
+        nursery,
+        tmp_path,
+        "router-timeout-ms=60000",
+        "router-split-batches=yes",
+        f"memcached-port={made.memcached_port}",
+    )
     await made.send("BLPOP k 0|GET k")  # opens the node connections
     await made.outcome(2)
     yield made

@@ -8,7 +8,6 @@ from client.topology import Address
 from router.proxy.attempts import redirection
 from router.proxy.dedicated_connections import shortened, waits
 from router.proxy.fan_out import join_of
-from router.proxy.repeats import is_repeatable
 from router.proxy.slot_commands import AT_TARGET, scan_slot, scanned
 
 
@@ -64,19 +63,6 @@ def test_a_walk_takes_the_slots_in_order_and_each_from_its_node() -> None:
     assert scanned(reply(200 << 32), 100) == reply(101 << 32)  # it goes on behind slots of another one
     assert scanned(reply(0), 16_383) == reply(0)
     assert scanned(b"-ERR syntax error\r\n", 100) == b"-ERR syntax error\r\n"
-
-
-@pytest.mark.parametrize(
-    ("line", "repeatable"),
-    [
-        ("SET k v", True), ("SET k v EX 10", True), ("SET k v NX EX 10", False), ("set k v get", False),
-        ("SET k nx", True), ("INCR k", False), ("LPUSH k v", False), ("HSET k f v", True),
-        ("ZADD k 1 m", True),
-        ("ZADD k INCR 1 m", False), ("DEL k", True),
-    ],
-)  # fmt: skip
-def test_only_idempotent_writes_are_retried(line: str, repeatable: bool) -> None:
-    assert is_repeatable(line.encode().split()) is repeatable
 
 
 def test_redirections() -> None:

@@ -31,11 +31,11 @@ async def cluster(nursery, tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("line", "least_s"), [("BRPOP k 0.3", 0.3), ("XREAD BLOCK 300 STREAMS k 0", 0.3), ("WATCH k", 0)]
 )
-async def test_a_wait_ends_at_a_frozen_primary(cluster, line, least_s):
+async def test_a_wait_ends_at_a_primary_that_gossip_hears(cluster, line, least_s):
     cluster.router.config.set_many([("router-timeout-ms", "100")])
     cluster.frozen, began_s = {"a"}, trio.current_time()
     await cluster.send(line)
-    assert "100 ms" in str(await cluster.outcome())
+    assert await cluster.outcome() == CLOSED
     assert trio.current_time() - began_s > least_s
 
 
@@ -63,11 +63,11 @@ async def test_a_standstill_of_all_machines_does_not_count_towards_the_timeout(c
     assert await cluster.outcome() == 7
 
 
-async def test_a_wait_for_replicas_ends_at_a_frozen_primary(cluster):
+async def test_a_wait_for_replicas_ends_at_a_primary_that_gossip_hears(cluster):
     cluster.router.config.set_many([("router-timeout-ms", "100")])
     cluster.frozen = {"a"}
     await cluster.send("WAIT 1 10")
-    assert "has not counted" in str(await cluster.outcome())
+    assert await cluster.outcome() == CLOSED
 
 
 async def test_a_primary_that_has_handed_over_may_answer_late(cluster, monkeypatch):
@@ -93,7 +93,7 @@ async def test_a_router_that_is_cut_off_serves_only_operators(cluster, monkeypat
             await trio.open_tcp_stream("127.0.0.1", port)
     for words in ([b"PING"], [b"GET", b"k"]):
         async with await trio.open_tcp_stream("127.0.0.1", cluster.router.ports.port) as stream:
-            assert "try another" in str(await Client(stream)(*words))
+            await Client(stream).send(*words)
             assert await stream.receive_some() == b""
 
     async with await trio.open_tcp_stream("127.0.0.1", cluster.router.ports.port) as stream:

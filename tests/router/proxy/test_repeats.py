@@ -1,4 +1,4 @@
-"""What the proxy would send again runs twice on a real engine, and must leave the same data."""
+"""What the proxy would send again runs twice on a real engine, and must give the same replies and data."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from bench.harness.samples import rows
 from client.resp import encode_command
+from node.command_facts import WHILE_WAITING
 from node.engine.data.digest import digest
 from router.proxy.repeats import commands_of, footprint_of, is_repeatable, unrepeatable
 from tests.support.engines import Clocked
@@ -20,15 +21,8 @@ VALUES = (
 )  # fmt: skip
 WORDS = {"integer": (b"1", b"2", b"-1"), "double": (b"1", b"0.5"), "unix-time": (b"1", b"4000000000")}
 TEXTS = (b"1", b"2", b"1-1", b"9-9", b"$", b"$.a", b'{"a":2}', b"-", b"+")
-# Valid calls that random words seldom make, and those whose destination is a source.
-RARE = (
-    "xackdel a 1 IDS 1 1-1; xdelex a IDS 1 1-1; xack a 1 1-1; xsetid a 9-9; "
-    "zunionstore a 2 a b; zinterstore a 1 a WEIGHTS 0.5; zdiffstore a 2 b a; zrangestore a a 1 -1; "
-    "sdiffstore a b a; zunionstore a 1 b; zinterstore a 1 b; zdiffstore a 1 b; zrangestore a b 1 -1; "
-    "json.mset a $ 1 b $.a 2; json.set a $.a 2; msetex 2 a 1 b 2; vadd a VALUES 1 2 2; vsetattr a 1 {}; "
-    "zremrangebylex a - +; getex a PXAT 1"
-)
-REPEATABLE = [spec for spec in rows() if spec.retry and spec.key_specs]
+RARE = "msetex 2 a 1 b 2; msetex 1 a 1 KEEPTTL"  # valid calls that random words seldom make
+REPEATABLE = [spec for spec in rows() if spec.retry not in (None, False, WHILE_WAITING) and spec.key_specs]
 
 
 @pytest.fixture(scope="module")
@@ -58,10 +52,6 @@ def filled(value):
     return [words for key in "ab" for words in commands(value.replace("@", key).replace("#", key))]
 
 
-def is_count(reply):
-    return reply.startswith((b":", b"*1\r\n:", b"*2\r\n:"))
-
-
 @pytest.mark.parametrize("spec", REPEATABLE, ids=lambda spec: spec.name)
 def test_a_repeatable_command_can_run_twice(node, spec):
     chance, changes = Random(spec.name), 0
@@ -81,41 +71,39 @@ def test_a_repeatable_command_can_run_twice(node, spec):
                 changes += 1
                 second = node.session.feed(encode_command(*words))
                 assert data_of(node) == once, (before, words)
-                assert first == second or is_count(first), (before, words)
+                assert first == second, (before, words)
     assert changes or spec.name == "touch"
 
 
 LINES = (
-    "SET a 1", "SET a 2 EX 50", "GET a", "DEL a", "EXISTS a", "TTL a", "EXPIRE a 70", "EXPIRE a -1",
+    *["SET a 1", "SET a 2 EX 50", "SET a 3 KEEPTTL", "SET b 1", "GET a", "GET b", "TTL a", "STRLEN b"] * 4,
+    "GET a", "DEL a", "EXISTS a", "TTL a", "EXPIRE a 70", "EXPIRE a -1",
     "PERSIST a", "GETEX a EX 90", "MSET a 3 b 4", "MGET a b", "SETRANGE a 2 x", "SADD s 1", "SADD s 2",
     "SREM s 1", "SCARD s", "SADD t 3", "DEL s", "EXPIRE s 70", "TTL s", "SUNIONSTORE t s",
     "SUNIONSTORE s s t", "SINTERSTORE s t", "SDIFFSTORE t s t", "DBSIZE", "FLUSHDB", "INCR a",
 )  # fmt: skip
-COUNTS = {b"DEL", b"SADD", b"SREM", b"EXPIRE", b"PERSIST"}
 
 
 def test_a_repeatable_sequence_can_run_again_from_any_point(node):
     chance, repeated = Random(1), 0
-    for _ in range(4_000):
+    for _ in range(6_000):
         before, requests = ([line.encode().split() for line in chance.choices(LINES, k=3)] for _ in "ab")
         if is_repeatable(*requests):
             repeated += 1
             replies, data = outcome(node, before, requests)
             for ran in (1, 2, 3):
                 again, again_data = outcome(node, [*before, *requests[:ran]], requests)
-                assert again_data == data, (before, requests, ran)
-                for words, first, second in zip(requests, replies, again, strict=True):
-                    assert first == second or words[0] in COUNTS, (before, requests, ran)
+                assert (again, again_data) == (replies, data), (before, requests, ran)
     assert repeated > 1_000
 
 
 @pytest.mark.parametrize(
     "line",
     [
-        "SET a 1; GET a; SET a 2",
-        "HSET h a 1; EXPIRE h 9; HSET h b 1; EXPIRE h 9",
-        "GET a; EXPIRE a 9",
-        "GET a; DEL b",
+        "SET a 1; SET a 2; GET a",
+        "HGETALL h; TTL h; MGET a b",
+        "GET a; SETEX b 9 1",
+        "SET a nx; SET b 1 EX 10",
     ],
 )
 def test_usual_pipelines_are_repeatable(line):
@@ -125,69 +113,36 @@ def test_usual_pipelines_are_repeatable(line):
 @pytest.mark.parametrize(
     ("lines", "repeatable"),
     [
-        (["set k 0 0 1", "get k", "delete k"], True), (["get k", "delete k"], False), (["gat 9 k"], True),
-        (["gat -1 k"], False), (["mg k v T9"], True), (["mg k v T-1"], False), (["mg k v N9"], False),
-        (["mg k v R9"], False), (["touch k 9", "set k 0 0 1"], False), (["incr k 1"], False),
+        (["set k 0 0 1", "get k"], True), (["get k", "set k 0 0 1"], False), (["ms k 1 T9", "mg k v"], True),
+        (["get Ck"], True), (["mg Tk v"], True), (["\x80\x00k"], True), (["stats"], True),
+        (["delete k"], False), (["md k"], False), (["touch k 9"], False), (["gat 9 k"], False),
+        (["mg k v T9"], False), (["mg k v N9"], False), (["mg k v R9"], False), (["ms k 1 MA"], False),
+        (["incr k 1"], False), ([""], False),
     ],
 )  # fmt: skip
 def test_memcached_requests(lines, repeatable):
-    assert is_repeatable(*([b"memcached", line.encode() + b"\r\n", b"k"] for line in lines)) is repeatable
-
-
-def memcached(line, key=b"k"):
-    return [b"memcached", line.encode("latin-1") + b"\r\n", key]
-
-
-def described(footprint):
-    """What it observes, changes and decides, each as `key:letters`: v value, x expiry, e existence."""
-    letters = {"value": "v", "expiry": "x", "existence": "e"}
-
-    def text(aspects):
-        keys = sorted({key for key, _ in aspects})
-        return ",".join(
-            f"{key.decode()}:" + "".join(letter for name, letter in letters.items() if (key, name) in aspects)
-            for key in keys
-        )
-
-    parts = [text(each) or "-" for each in (footprint.observes, footprint.changes, footprint.decides)]
-    return " ".join([*parts, *["once"] * (not footprint.is_repeatable), *["global"] * footprint.is_global])
+    assert (
+        is_repeatable(*([b"memcached", line.encode("latin-1") + b"\r\n", b"k"] for line in lines))
+        is repeatable
+    )
 
 
 @pytest.mark.parametrize(
-    ("words", "expected"),
+    "line",
     [
-        *(
-            (line.encode().split(), expected)
-            for line, expected in {
-                "GET a": "a:v - -", "STRLEN a": "a:v - -", "TTL a": "a:vxe - -", "PING": "- - -",
-                "DBSIZE": "- - - global", "DEL a": "- a:vxe a:vxe", "MSET a 1": "- a:vxe a:vxe",
-                "SADD a 1": "- a:vxe a:e", "SREM a 1": "- a:vxe -", "INCR a": "a:v a:vxe a:e once",
-                "EXPIRE a 9": "a:e a:x -", "EXPIRE a 0": "a:e a:vxe -", "EXPIRE a -1": "a:e a:vxe -",
-                "EXPIREAT a 9": "a:e a:vxe -", "EXPIRE -a 9": "-a:e -a:x -", "GETEX a EX 9": "a:ve a:x -",
-                "GETEX a EX -1": "a:ve a:vxe -", "RENAME a b": "a:vxe a:vxe,b:vxe b:vxe once",
-                "CLUSTERSCAN 0": "- - - global", "NOSUCH a": "- - - once", "GET": "- - - once",
-            }.items()
-        ),
-        *(
-            (memcached(line), expected)
-            for line, expected in {
-                "get k": "k:v - -", "get Ck": "k:v - -", "gat 9 Ck": "k:ve k:x -", "touch k 9": "k:e k:x -",
-                "mg Tk v": "k:v - -", "mg k T9": "k:ve k:x -", "mg k N9": "- k:vxe - once",
-                "get -k": "k:v - -",
-                "ms k 1 T9": "- k:vxe k:vxe", "stats": "- - -", "": "- k:vxe - once", "\x80\x00k": "k:v - -",
-            }.items()
-        ),
-        (memcached("flush_all")[:2], "- - -"),
+        "DEL a", "SADD a 1", "ZREM a 1", "HSET a 1 1", "EXPIRE a 9", "GETEX a EX 1", "XACK a g 1-1",
+        "SET a 1 NX", "set a 1 get", "JSON.SET a $[?(@==1)] 2", "BLPOP a 0", "BGSAVE",
+        "MULTI; SET a 1; DEL b; EXEC", "NOSUCH a", "GET",
     ],
 )  # fmt: skip
-def test_footprints(words, expected):
-    assert described(footprint_of(words)) == expected
+def test_a_reply_that_could_change_is_not_asked_for_again(line):
+    assert not is_repeatable(*commands(line))
 
 
 @pytest.mark.parametrize(
     ("line", "repeatable"),
     [
-        ("DBSIZE", True), ("DBSIZE; PING", True), ("GET a; DBSIZE", False), ("DEL a; DBSIZE", False),
+        ("DBSIZE", True), ("DBSIZE; PING", True), ("GET a; DBSIZE", False), ("SET a 1; DBSIZE", False),
         ("DBSIZE; FLUSHDB", False), ("GET a; GET b", True),
     ],
 )  # fmt: skip
@@ -202,7 +157,7 @@ def test_a_command_on_a_whole_database_is_repeatable_alone(line, repeatable):
         ("SET a 1; SET a 2; SET b 1", (1,), {0, 1}),
         ("SET a 1; GET a; SET a 2; GET a", (2,), {0, 1, 2}),
         ("SET b 1; SUNIONSTORE b a; INCR a", (), {0, 1, 2}),
-        ("SET a 1; GET a; SET a 2", (), set()),
+        ("SET a 1; GET a; SET a 2", (), {1}),
     ],
 )
 def test_what_precedes_a_command_that_is_not_repeated_may_not_undo_it(line, settled, expected):

@@ -43,7 +43,7 @@ async def after_ask(cluster, lines, *there):
 @pytest.mark.extended
 async def test_a_write_is_not_resent_after_ask(cluster, lines, reply):
     outcome = await after_ask(cluster, lines, reply)
-    assert outcome == CLOSED or "whether it has executed the command is unknown" in str(outcome)
+    assert outcome == CLOSED
     assert cluster.received == ["a", "b"]
 
 
@@ -103,7 +103,7 @@ async def test_only_a_waiting_write_moves_to_the_successor(cluster, monkeypatch,
     await cluster.send("BLPOP k 0")  # leaves a spare connection
     assert await cluster.outcome() == 1
     cluster.replies["a"], cluster.frozen = [b""], set() if was_waiting else {"a"}
-    await cluster.send("BLMOVE k {k}to LEFT LEFT 0")
+    await cluster.send("BRPOP k 0")
     await until(lambda: len(cluster.received) == 2, "the node has the command")
     cluster.frozen = {"a"}
     if dies:
@@ -111,6 +111,19 @@ async def test_only_a_waiting_write_moves_to_the_successor(cluster, monkeypatch,
     cluster.promote("b")
     assert await cluster.outcome() == (1 if was_waiting else CLOSED)
     assert cluster.received.count("b") == was_waiting
+
+
+@pytest.mark.parametrize("line", blocking_lines(writes=True))
+async def test_a_pop_that_leaves_a_trace_is_not_resent_to_the_successor(cluster, line):
+    cluster.replies["a"] = [b""]
+    await cluster.send(line)
+    await until(lambda: cluster.received, "the node has the command")
+    cluster.kill("a")
+    cluster.promote("b")
+
+    leaves_trace = line.upper().startswith(("BLMOVE", "BRPOPLPUSH", "XREADGROUP"))
+    expected = (CLOSED, ["a"]) if leaves_trace else (1, ["a", "b"])
+    assert (await cluster.outcome(), cluster.received) == expected
 
 
 async def test_a_worker_awaits_no_redirect_from_a_primary_that_was_suspect(cluster, monkeypatch):
@@ -154,7 +167,7 @@ async def test_a_subscriber_that_leaves_does_not_wait_for_a_dead_node(cluster):
 async def test_the_requests_for_a_moving_slot_share_one_timeout(cluster):
     cluster.replies["a"] = [b"-TRYAGAIN Multiple keys request during rehashing of slot\r\n"] * 10_000
     await cluster.send("|".join(["GET k"] * 30))
-    assert "CLUSTERDOWN" in str(await cluster.outcome(30))  # 30 timeouts would exceed its patience
+    assert await cluster.outcome(30) == CLOSED  # 30 timeouts would exceed its patience
 
 
 def calls_of(monkeypatch, name):
@@ -168,7 +181,7 @@ def calls_of(monkeypatch, name):
 async def test_parts_that_wait_for_a_node_stay_together_when_slots_move(cluster, monkeypatch, last_slot):
     waits, asked_alone = calls_of(monkeypatch, "_await_backend"), calls_of(monkeypatch, "ask")
     keys = [f"k{number}" for number in range(20)]
-    cluster.router.config.set_many([("router-timeout-ms", "10000")])
+    cluster.router.config.set_many([("router-timeout-ms", "10000"), ("router-split-batches", "yes")])
     cluster.replies = {name: [b"*1\r\n+OK\r\n"] * len(keys) for name in "ab"}
     nobody = free_port()
     cluster.share([(0, 16_000, "a"), (16_001, 16_383, "b")], a=nobody)
@@ -211,7 +224,8 @@ async def test_a_command_for_all_fails_while_a_shard_has_no_known_primary(cluste
     cluster.router.config.set_many([("router-timeout-ms", "200")])
     cluster.share(HALVES, unknown="a")
     await cluster.send(line)
-    assert "CLUSTERDOWN" in str(await cluster.outcome())
+    outcome = await cluster.outcome()
+    assert "CLUSTERDOWN" in str(outcome) if line == "CLIENT UNPAUSE" else outcome == CLOSED
 
 
 @pytest.mark.parametrize("line", ["PING", "INFO", "CONFIG GET maxmemory", "SLOWLOG LEN"])
@@ -260,7 +274,7 @@ async def test_a_request_waits_for_a_dead_node_for_the_whole_timeout(cluster):
     begun_s = trio.current_time()
     cluster.kill("a")
     await cluster.send("GET k")
-    assert "CLUSTERDOWN" in str(await cluster.outcome())
+    assert await cluster.outcome() == CLOSED
     assert trio.current_time() - begun_s > 0.95
 
 
@@ -268,7 +282,7 @@ async def test_a_subscriber_waits_for_a_dead_node_until_the_timeout(cluster):
     cluster.router.config.set_many([("router-timeout-ms", "100")])
     cluster.kill("a")
     await cluster.send("SUBSCRIBE news")
-    assert "CLUSTERDOWN" in str(await cluster.outcome())
+    assert await cluster.outcome() == CLOSED
 
 
 @pytest.mark.parametrize("dies", [True, False], ids=["dead", "replaced"])
@@ -340,7 +354,7 @@ async def test_a_request_that_times_out_leaves_no_connection(cluster):
     cluster.router.config.set_many([("router-timeout-ms", "100")])
     cluster.frozen, before = {"a"}, set(cluster.router.pump.sessions)
     await cluster.send("BLPOP k 0")
-    assert "CLUSTERDOWN" in str(await cluster.outcome())
+    assert await cluster.outcome() == CLOSED
     assert set(cluster.router.pump.sessions) <= before
 
 

@@ -1,0 +1,102 @@
+"""Makes an outage look like that of a Redis, whose clients wait or lose their connection.
+
+Libraries know both, and reconnect. An error that Redis does not have ends their workers.
+
+    a primary stalls     its clients wait, for any length of time
+    no node serves       its clients are closed after `router-timeout-ms`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.resp import encode_command
+from node.cluster.time_limits import DIAL_S
+from node.engine.proxy.memcached_client import MemcachedClient
+from router.proxy.slot_map import is_application
+from router.relay_sockets import dial
+from router.time_limits import STALL_S
+
+if TYPE_CHECKING:
+    from client.topology import Address
+    from node.config.config import Config
+    from node.engine.proxy.forwarding import Client
+    from router.proxy.slot_owners import SlotOwners
+
+OUTAGE_ERRORS: Final = (b"-CLUSTERDOWN ", b"-ERR the node of slot ")
+
+
+class Outages:
+    """
+    Args:
+        start: starts a task that may run as long as the router.
+    """
+
+    def __init__(self, config: Config, start: Callable[..., None]) -> None:
+        self._config = config
+        self._start = start
+        self._owners: tuple[Address, ...] = ()
+        self._probes: dict[Address, trio.CancelScope] = {}  # of the primaries that gossip does not hear
+        self._stalled: set[Address] = set()
+
+    def closes(self, client: Client, reply: bytes) -> bool:
+        """Whether the client is to be closed in place of this encoded reply.
+
+        Tools and cluster clients understand the error, and memcached has SERVER_ERROR for it.
+        """
+        if not reply.startswith(OUTAGE_ERRORS) or isinstance(client, MemcachedClient):
+            return False
+        uses_other_shards = client.home < 0 and self._serves_in_part
+        return is_application(client) and not uses_other_shards
+
+    @property
+    def _serves_in_part(self) -> bool:
+        """Whether the owner wants the other shards' keys served. A close would stop those requests too."""
+        return len(self._owners) > 1 and not self._config.flag("cluster-require-full-coverage")
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether requests wait for a stalled primary, so that no timeout runs."""
+        return bool(self._stalled) and not self._serves_in_part
+
+    @property
+    def are_all_stalled(self) -> bool:
+        """If so, the router hears no voters although it reaches their machines, and is not cut off."""
+        return bool(self._stalled) and self._stalled.issuperset(self._owners)
+
+    def apply_routes(self, routes: SlotOwners) -> None:
+        """Adopts a new slot map."""
+        self._owners = routes.owners
+        for address in self._probes.keys() - routes.unheard:
+            self._probes.pop(address).cancel()
+            self._stalled.discard(address)
+        for address in routes.unheard - self._probes.keys():
+            self._probes[address] = trio.CancelScope()
+            self._start(self._probe, address, self._probes[address])
+
+    async def _probe(self, address: Address, scope: trio.CancelScope) -> None:
+        """The kernel of a stalled process takes a connection, and keeps it open without a reply."""
+        with scope:
+            while True:
+                if (sock := await dial(address.host, address.port, DIAL_S)) is not None:
+                    with trio.socket.from_stdlib_socket(sock) as probe:
+                        await self._await_reply(address, probe)
+                await trio.sleep(STALL_S)
+
+    async def _await_reply(self, address: Address, probe: trio.socket.SocketType) -> None:
+        """Any reply counts, also an error or the refusal of a TLS port. Keepalive notices a lost machine."""
+        try:
+            await probe.send(encode_command("PING"))
+        except OSError:  # the process has just ended
+            return
+
+        with trio.move_on_after(STALL_S):
+            await trio.lowlevel.wait_readable(probe)
+            return
+
+        self._stalled.add(address)
+        await trio.lowlevel.wait_readable(probe)
+        self._stalled.discard(address)
