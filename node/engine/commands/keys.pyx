@@ -1,12 +1,10 @@
 """The commands on keys of any type: deleting, expiring, renaming, scanning and inspecting them."""
 
-from functools import partial
-
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.commands.field_expiry cimport begin_effects
-from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly, progress
+from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_INT,
     ENCODING_ITEM,
@@ -48,9 +46,7 @@ from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_find, word_entry
 
 from node.engine.data.flushing import count_of, random_name
-from node.engine.memory.checkpoints import in_steps
 from node.engine.requests.databases import is_listed, is_own_number
-from node.engine.requests.reply import BLOCKED, Failure
 from node.engine.structures.whole_databases import seeks_stored_names
 
 from node.engine.data.keyspace import TYPE_NAMES, TYPE_NUMBERS
@@ -566,12 +562,9 @@ def own_names(Session s not None):
             return
 
 
-# Adds the names that match. `pattern` and `type` may be NULL. A step of KEYS ends at a checkpoint, so the
-# entries are read before the first one.
+# Adds the names that match. `pattern` and `type` may be NULL.
 cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern, const int *type, list names) except -1:
     cdef int64_t work = ITEM_WORK, steps = CHECK_WORK
-    cdef list deferred = None
-    cdef bytes copy
     cdef uint32_t index
     cdef Span name
     for index in range(count):
@@ -581,13 +574,8 @@ cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern,
         work += name.len_bytes
         if pattern == NULL or (steps >= 0 and glob_matches_within(pattern[0], name, &steps)):
             names.append(span_bytes(name))
-        elif steps < 0:
-            deferred = deferred or []
-            deferred.append(span_bytes(name))
-    if deferred is not None:
-        for copy in deferred:
-            if glob_matches_long(pattern[0], span_of(<const char *> copy, len(copy))):
-                names.append(copy)
+        elif steps < 0 and glob_matches_long(pattern[0], name):  # the quick matcher has given up, and this one can halt
+            names.append(span_bytes(name))
     return checkpoint(work + CHECK_WORK - steps)
 
 
@@ -636,54 +624,20 @@ cdef uint64_t _cursor_behind(Session s, ScopeCounts listed, uint32_t slot) noexc
     return <uint64_t> (listed.next_slot(s.keyspace.databases[s.database], slot + 1) % SLOT_COUNT) << 32
 
 
-cdef list _without_repeats(list names):
-    cdef list seen = [set() for _ in range(1 + len(names) // 65536)]  # one set would pause for each resize
-    cdef list kept = []
-    cdef set part
-    for name in names:
-        checkpoint(2 * LOOKUP_WORK)
-        part = seen[(<size_t> hash(name) >> 32) % <size_t> len(seen)]
-        if name not in part:
-            part.add(name)
-            kept.append(name)
-    while seen:
-        checkpoint(ITEM_WORK * len(seen.pop()))
-    return kept
-
-
 cdef enum:
     KEYS_TOGETHER = 32  # KEYS prefetches this many entries before it reads the first
-    ATOMIC_WORK = 64 * CHECK_WORK  # a KEYS of up to 100,000 keys is one step, so it sees one state
 
 
 cdef int _keys(Session s) except -1:
-    reply = s.reply_in_steps(_keys_in_steps(s, span_bytes(s.argv[1])))
-    s.blocked = reply is BLOCKED
-    return 0 if s.blocked else s.reply_value(reply)
+    cdef list names = _matching_names(s, s.argv[1])
+    s.reply_array(len(names))
+    return _write_names(s, names)
 
 
-def _keys_in_steps(Session s, bytes pattern):
-    cdef int64_t work = 0
-    steps = in_steps(partial(_matching_names, s, pattern))
-    try:
-        while not s.engine.loading:
-            next(steps)
-            checkpoint(CHECK_WORK + 1)  # within EXEC and scripts, one step follows the other at once
-            work += max(progress.work_left, 1)
-            if work > ATOMIC_WORK:
-                yield
-    except StopIteration as end:
-        return end.value
-    finally:
-        steps.close()
-    return Failure(b"LOADING Redis is loading the dataset in memory")
-
-
-def _matching_names(Session s, bytes text):
+cdef list _matching_names(Session s, Span pattern):
     cdef Entry *found[GATHER_MAX + KEYS_TOGETHER]
     cdef uint32_t count, index, _bucket
-    cdef uint64_t cursor = 0, changes = s.keyspace.changes
-    cdef Span pattern = span_of(<const char *> text, len(text))
+    cdef uint64_t cursor = 0
     cdef const Span *wanted = NULL if pattern.len_bytes == 1 and pattern.at[0] == 42 else &pattern
     cdef ScopeCounts listed = _listed_keys(s, wanted)
     names = []
@@ -701,9 +655,7 @@ def _matching_names(Session s, bytes text):
                 __builtin_prefetch(found[index])
             _collect(s, found, count, wanted, NULL, names)
         if cursor == 0:
-            break
-    # A table may have shrunk between two steps, so a key may appear twice.
-    return names if s.keyspace.changes == changes else _without_repeats(names)
+            return names
 
 
 cdef int _write_names(Session s, list names) except -1:

@@ -318,25 +318,24 @@ def test_randomkey_halts_among_many_dead_keys(server, client):
         assert b"cmd=randomkey" in other.recv(10_000)
 
 
-def test_keys_lets_other_clients_through(server, client):
+def test_a_long_keys_halts_and_can_be_killed(server, client):
     client.set(LONG, 1)
     with sent(server, [b"keys", PATTERN]) as slow:
         slow_id = running(client, "keys")
-        assert client.delete(LONG) == 1
-        assert client.flushall()
         assert not is_answered(slow)
         assert client.client_kill_filter(_id=slow_id) == 1
 
 
-def test_keys_in_steps_finds_each_lasting_key_once(server, client):
-    client.eval("for i = 1, 150000 do redis.call('SET', 'k' .. i, 1) end", 0)
-    with sent(server, [b"keys", b"k*000"], [b"ping"]) as slow:
-        for first in range(1, 150_000, 1000):
-            client.unlink(*(f"k{at}" for at in range(first, first + 999)))
-        received = b""
-        while not received.endswith(b"PONG\r\n"):
-            received += slow.recv(1 << 20)
-    assert sorted(re.findall(rb"k\d+", received)) == sorted(b"k%d000" % at for at in range(1, 151))
+def test_keys_shows_one_instant_of_a_large_database(server, client):
+    client.eval("for i = 1, 400000 do redis.call('SET', 'k' .. i, 1) end", 0)
+    client.set("job:0", 1)
+    renames = 0
+    for _ in range(10):
+        with sent(server, [b"keys", b"job:*"]) as slow, slow.makefile("rb") as reply:
+            while not is_answered(slow):
+                client.rename(f"job:{renames}", f"job:{renames + 1}")
+                renames += 1
+            assert reply.readline() == b"*1\r\n"
 
 
 def test_a_read_ends_when_its_client_has_left(server, client):
