@@ -28,6 +28,7 @@ from gossip.topology import SLOTS_REGISTER, ShardView, Topology, shard_register
 from node.cluster.durability import Durability
 from node.cluster.election import Election, ElectionState
 from node.cluster.member import ClusterMember
+from node.cluster.replies import shown_epoch
 from node.cluster.shard_change import join_shard, leave_shard, until_seen
 from node.cluster.shard_role import ShardRole
 from node.cluster.time_limits import COMMAND_SEEN_MS
@@ -311,7 +312,7 @@ class ClusterNode(ClusterMember):
             shard_register(shard.id), new_epoch(self.id, shard, floor=self.topology.epoch)
         )
         epoch = ShardView.from_data(shard.id, decided).epoch
-        return Status(f"BUMPED {epoch}".encode())
+        return Status(f"BUMPED {shown_epoch(self.topology, epoch)}".encode())
 
     async def _shard_to_lead(self) -> str:
         """Our shard's id; founds one if we belong to none."""

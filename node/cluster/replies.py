@@ -1,12 +1,13 @@
 """Formats a topology as the replies of CLUSTER NODES, SLOTS, SHARDS and INFO.
 
 These are pure functions. Formats and wording are Redis's, because every cluster client parses them. The
-meaning differs in two points:
+meaning differs in three points:
 
 - A router is a member but owns no slots. Nodes omit routers, because clients treat every line as a node with
   data. A router lists itself, because clients look for the `myself` line. It appears as a replica without a
   primary, because clients send cluster-wide commands (DBSIZE, FLUSHALL, SCRIPT LOAD) to every master.
 - A slot's primary is the decided one, even while it is dead and not yet replaced.
+- An epoch rises with every change of the slot map, also at shards that the change does not concern.
 """
 
 from __future__ import annotations
@@ -53,6 +54,15 @@ def leads(topology: Topology, member: MemberView) -> bool:
     return shard is None or shard.primary == member.id
 
 
+def shown_epoch(topology: Topology, epoch: int) -> int:
+    """A shard's epoch as clients see it.
+
+    In Redis an epoch also rises when its node gains slots. From that, Valkey GLIDE's cluster scan learns that
+    keys may have arrived behind its cursor. A shard's own epoch counts only its primaries.
+    """
+    return epoch + topology.slots_version
+
+
 def nodes_text(
     topology: Topology,
     me: str,
@@ -95,7 +105,7 @@ def nodes_text(
             "-" if master or shard is None or not shard.primary else shard.primary,
             "0",
             str(pongs_ms.get(member.id, 0)),
-            str(0 if shard is None else shard.epoch),
+            str(0 if shard is None else shown_epoch(topology, shard.epoch)),
             "connected" if member.usable else "disconnected",
         ]
 
@@ -209,8 +219,8 @@ def info_fields(
     yield "cluster_slots_fail", failed
     yield "cluster_known_nodes", len(shown_members(topology, me))
     yield "cluster_size", len(frozenset(shard_id for _, _, shard_id in topology.ranges()))
-    yield "cluster_current_epoch", topology.epoch
-    yield "cluster_my_epoch", 0 if mine is None else mine.epoch
+    yield "cluster_current_epoch", shown_epoch(topology, topology.epoch)
+    yield "cluster_my_epoch", 0 if mine is None else shown_epoch(topology, mine.epoch)
     yield "cluster_stats_messages_sent", messages_sent
     yield "cluster_stats_messages_received", messages_received
     yield "total_cluster_links_buffer_limit_exceeded", 0

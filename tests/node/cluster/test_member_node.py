@@ -307,7 +307,8 @@ async def test_slots_move_between_shards(tmp_path: Path) -> None:
         assert await left.call("MIGRATE", "127.0.0.1", str(right.port), key, "0", "1000") == b"OK"
         assert await right.call("GET", key) == b"3"
         epoch = left.cluster.election.shard.epoch
-        assert await left.call("CLUSTER", "BUMPEPOCH") == b"BUMPED %d" % (max(epoch, 2) + 1)
+        shown = max(epoch, 2) + 1 + left.cluster.topology.slots_version
+        assert await left.call("CLUSTER", "BUMPEPOCH") == b"BUMPED %d" % shown
 
 
 @pytest.mark.parametrize("outcome", ["decided", "refused", "unknown"])

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 from urllib.parse import unquote
 
+import pytest
 from redis._parsers.helpers import parse_cluster_info
 
 from gossip.topology import MemberView, ShardView, Topology
@@ -162,6 +163,17 @@ def test_info_counts_slots_by_the_state_of_their_primary() -> None:
     assert reported(with_status("suspect"))["cluster_slots_pfail"] == 101
     assert reported(with_status("dead"))["cluster_slots_fail"] == 101
     assert reported(with_status("dead"))["cluster_slots_ok"] == 0
+
+
+@pytest.mark.parametrize("me", [P, Q])
+def test_the_epoch_of_a_primary_and_its_replica_rises_when_they_gain_slots(me: str) -> None:
+    def epoch(seen: Topology) -> int:
+        info = dict(info_fields(seen, me, ok=True, messages_sent=0, messages_received=0))
+        listed = int(rows(nodes_text(seen, me, {}))[me][5])
+        assert info["cluster_my_epoch"] == info["cluster_current_epoch"] == listed
+        return listed
+
+    assert epoch(topology(ranges=((0, 300, "s"),), slots_version=8)) > epoch(topology(slots_version=7))
 
 
 def test_redis_py_can_parse_the_work_that_remains(monkeypatch):
