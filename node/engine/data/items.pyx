@@ -7,9 +7,10 @@ Both are stored in the entry of a string that a memcached client has set (ENCODI
 string that a Redis client has set has neither, so Redis clients pay nothing. Such a string gets a cas value when a client asks
 for one, and loses it with the next write, which creates a new entry.
 
-After a failover, a new cas value must differ from all that clients have seen for older values. So the upper bits hold the time in
-ms, and the lower bits count within that millisecond, which allows a million writes. The values only rise, so a clock that steps
-back does no harm.
+A new cas value must differ from those that clients hold for older values. That includes values that this process never hears of:
+a failover can lose writes, and a restart everything. Only the clock outlasts that, so the values follow the clock, with 1,024 for
+each ms. Some libraries keep only 32 bits, and write without a condition if a value has more. So the values are the low 32 bits of
+that count, and go round in 70 minutes. For a client that waits longer, the chance that its item has the same value again is 2^-32.
 
 In a snapshot, the metadata precedes the entry as an aux field, which other readers skip. In the replication stream, it precedes
 its write as the argument of a PING, which every replica accepts (replica_apply.pyx).
@@ -18,7 +19,7 @@ Rejected: a separate table, which repeats the key (three times the memory for me
 the metadata after the value, where every change of the string would have to move it.
 """
 
-from libc.stdint cimport UINT64_MAX
+from libc.stdint cimport UINT32_MAX, UINT64_MAX
 from libc.string cimport memcmp, memcpy
 
 from node.engine.memory.alloc cimport heap_take
@@ -38,20 +39,30 @@ from node.engine.memory.value cimport VALUE_BYTES_MIN
 from node.engine.structures.database cimport Database
 
 cdef enum:
-    IN_A_MS_BITS = 20
-    A_DAY_MS = 86400000
+    IN_A_MS_BITS = 10
+    LEAD_MS_MAX = 10000  # how far another process may be ahead of our clock, by its own clock or by a burst of writes
+
+# A bit of Entries.last_cas. Another process was ahead of us, and has perhaps gone on to values that never arrived here.
+cdef uint64_t OVERTAKEN = 1ULL << 63
+
+
+cdef inline uint64_t _count_at(int64_t time_ms) noexcept:
+    return <uint64_t> time_ms << IN_A_MS_BITS
 
 
 cdef uint64_t next_cas(Entries entries) noexcept:
-    cdef uint64_t now = <uint64_t> entries.now_ms << IN_A_MS_BITS
-    entries.last_cas = entries.last_cas + 1 if entries.last_cas >= now else now
-    return entries.last_cas
+    cdef int64_t lead_ms = LEAD_MS_MAX if entries.last_cas & OVERTAKEN else 0
+    entries.last_cas = max((entries.last_cas & ~OVERTAKEN) + 1, _count_at(entries.now_ms + lead_ms))
+    if <uint32_t> entries.last_cas == 0:  # 0 means that an item has none
+        entries.last_cas += 1
+    return <uint32_t> entries.last_cas
 
 
-# Advances past a cas value from another process. Ignores values far in the future, which a client can set (`ms` with E).
+# Takes note of a cas value from another process. A value of more than 32 bits cannot collide with ours.
 cdef void _advance_cas(Entries entries, uint64_t cas) noexcept:
-    if entries.last_cas < cas < <uint64_t> (entries.now_ms + A_DAY_MS) << IN_A_MS_BITS:
-        entries.last_cas = cas
+    cdef uint64_t now = _count_at(entries.now_ms), lead = <uint32_t> (cas - now)
+    if 0 < cas <= UINT32_MAX and lead < _count_at(LEAD_MS_MAX) and now + lead > entries.last_cas & ~OVERTAKEN:
+        entries.last_cas = (now + lead) | OVERTAKEN
 
 
 cdef Entry *put_item(

@@ -387,12 +387,17 @@ cdef Verb _mode(char letter) noexcept:
     return VERB_REPLACE if letter == c'R' or letter == c'r' else VERB_META_SET
 
 
+# Our cas values go round within 32 bits (data/items.pyx), so one that is far above another comes from the round before.
+cdef bint _is_older(uint64_t cas, uint64_t other) noexcept:
+    return cas < other or (cas >> 32 == 0 and cas - other > 1ULL << 31)
+
+
 # With the I flag, a value whose cas is older than the item's is still stored, and the item is marked as stale.
 cdef bint _set_stale(MemcachedSession s, Key *key, Entry **stored) except -1:
     cdef Entry *entry = s.keyspace.find(s.database, key)
     cdef uint8_t state
     cdef uint64_t cas = s.meta.new_cas if s.meta.has_new_cas else next_cas(s.keyspace)
-    if entry == NULL or s.meta.cas >= cas_of(entry):
+    if entry == NULL or not _is_older(s.meta.cas, cas_of(entry)):
         return False
     state = <uint8_t> (entry.flags & ENTRY_TOKEN_SENT | ENTRY_STALE)
     put_item(s.keyspace, s.database, key, s.argv[s.argc - 1], NULL, EXPIRY_KEEP, s.meta.client_flags, cas)

@@ -213,6 +213,54 @@ def test_a_cas_is_never_given_twice(ours: Ours) -> None:
     assert int(cas_in(successor.connect().feed(b"gets k\r\n")) or 0) > last
 
 
+ROUND_ENDS_MS = (NOW_MS >> 22) + 1 << 22
+
+
+def written_cas(ours: Ours, now_ms: int, count: int = 1) -> list[int]:
+    """The cas values of so many writes to one key at this time."""
+    ours.engine.set_clock_ms(now_ms, 1)
+    replies = ours.connect().feed(b"ms k 1 c\r\nx\r\n" * count)
+    return [int(each) for each in re.findall(rb"HD c(\d+)", replies)]
+
+
+def test_cas_values_have_32_bits_at_any_time_and_beside_those_of_older_releases(ours: Ours) -> None:
+    link = ours.redis()
+    link.start_applying(0)
+    link.feed(request([b"PING", b"memcached 0 %d 0" % (NOW_MS << 20)]) + request([b"SET", b"old", b"x"]))
+    times_ms = (NOW_MS, ROUND_ENDS_MS - 1, ROUND_ENDS_MS, NOW_MS + 10**12)
+    values = [cas for now_ms in times_ms for cas in written_cas(ours, now_ms, 2000)]
+    assert len(set(values)) == 8000
+    assert 0 < min(values) <= max(values) < 1 << 32
+    assert ours.connect().feed(b"cas old 0 0 1 %d\r\ny\r\n" % (NOW_MS << 20)) == b"STORED\r\n"
+
+
+def test_a_restart_without_files_repeats_no_cas(ours: Ours) -> None:
+    assert set(written_cas(ours, NOW_MS, 5000)).isdisjoint(written_cas(Ours(), NOW_MS + 100, 5000))
+
+
+@pytest.mark.parametrize("behind_ms", [0, 5_000])
+@pytest.mark.parametrize("now_ms", [NOW_MS, ROUND_ENDS_MS - 1, ROUND_ENDS_MS + 1])
+def test_a_successor_repeats_no_cas_of_the_writes_that_it_missed(
+    ours: Ours, now_ms: int, behind_ms: int
+) -> None:
+    ours.engine.effects.activate()
+    given = written_cas(ours, now_ms, 10)
+    successor = Ours()
+    successor.engine.set_clock_ms(now_ms - behind_ms, 1)
+    link = successor.redis()
+    link.start_applying(0)
+    link.feed(ours.engine.effects.read(0, 1 << 20))
+
+    given += written_cas(ours, now_ms, 5000)
+    assert set(given).isdisjoint(written_cas(successor, now_ms - behind_ms + 100, 5000))
+
+
+def test_a_stale_write_is_recognised_across_the_end_of_a_round(ours: Ours) -> None:
+    (before,) = written_cas(ours, ROUND_ENDS_MS - 1)
+    assert written_cas(ours, ROUND_ENDS_MS + 1)[0] < before
+    assert ours.connect().feed(b"ms k 1 I C%d\r\ny\r\nmg k v\r\n" % before) == b"HD\r\nVA 1 X W\r\ny\r\n"
+
+
 def test_a_hit_of_many_keys_keeps_their_order(ours: Ours) -> None:
     client = ours.connect()
     for number in range(100):
