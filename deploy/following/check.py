@@ -291,7 +291,13 @@ async def _access(source: Layout) -> AsyncIterator[Finding]:
             case [b"name", b"ReJSON", *_] if product(source.primaries[0])[0] == "Redis":
                 yield Finding(
                     "the source has RedisJSON: a few JSON writes have another effect here, such as JSON.SET"
-                    " on a key with a TTL (docs/use/json.md). Pause such writes until the switch",
+                    " on a key with a TTL (docs/reference/data-types.md). Pause such writes until the switch",
+                    name="json",
+                )
+            case [b"name", b"json", *_] if product(source.primaries[0])[0] == "Valkey":
+                yield Finding(
+                    "the source has valkey-json: a few JSON writes have another effect here, such as those"
+                    " with a filter (docs/use/json.md). Pause such writes until the switch",
                     name="json",
                 )
             case [b"name", bytes(name), *_] if name not in copied:

@@ -69,7 +69,7 @@ COMMANDS = (
     _write("merge", 4, "update", f"{_PATH} json:string", "Applies a merge patch to the values at a path."),
     _write("del", -2, "delete", _ANY_PATH, "Deletes the values at a path, or the whole document."),
     _write("forget", -2, "delete", _ANY_PATH, "Does the same as JSON.DEL."),
-    _write("clear", -2, "delete", _ANY_PATH, "Makes the values at a path empty, zero or false."),
+    _write("clear", -2, "delete", _ANY_PATH, "Empties the containers at a path, and sets its numbers to 0."),
     _write("toggle", -2, "access update", _ANY_PATH, "Inverts the booleans at a path."),
     _write("numincrby", 4, "access update", f"{_PATH} number:double", "Adds to the numbers at a path."),
     _write("nummultby", 4, "access update", f"{_PATH} number:double", "Multiplies the numbers at a path."),

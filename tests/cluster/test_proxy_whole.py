@@ -326,7 +326,7 @@ def test_a_user_who_may_only_write(cluster, say, connect):
     client = connect()
     assert [client("CLIENT NO-TOUCH ON"), client("AUTH writer x")] == [OK, OK]
     assert client("JSON.MSET " + " ".join(f"j{number} $ {{}}" for number in range(2_000))) == OK
-    assert client("JSON.MSET j0 $.x 1 j1 $.x {").startswith(b"-SYNTAXERR")
+    assert client("JSON.MSET j0 $.x 1 j1 $.x {").startswith(b"-EOF while parsing")
     assert say.value("JSON.GET j0") == b"{}"
     assert b"json." not in say("ACL LOG 100")
 

@@ -1,34 +1,37 @@
-"""The JSON.* commands, with the replies and error texts of valkey-json.
+"""The JSON.* commands, with the replies and error texts of RedisJSON.
 
-Every write is deterministic, so replicas receive the command itself, and only if it changed the document.
+A write is replicated only if it changed the document, and in a form that valkey-json reads in the same way (effects.pyx).
+A stream or a log may come from valkey-json, so it is refused nothing that module accepts, and loses no key by RedisJSON's rules.
 """
 
-from cpython.conversion cimport PyOS_double_to_string
-from cpython.mem cimport PyMem_Free
-from libc.math cimport fabs, isinf
+from libc.math cimport isinf
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uintptr_t
 from libc.stdlib cimport qsort
-from libc.string cimport memcpy, strlen
 
+from node.engine.commands.common cimport effect_delete
+from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.entries cimport lift_guard, require_fit
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE
-from node.engine.json.documents cimport apply_edits, put_block, put_document
+from node.engine.json.documents cimport put_block, put_document
 from node.engine.json.stored cimport block_of, document_of
 from node.engine.json.edits cimport Editor, Piece
+from node.engine.json.effects cimport (
+    AS_COMMAND, AS_REMOVAL, AS_RESULT, commit_and_replicate, replicate_document, replicate_stored, writes_effects,
+)
 from node.engine.json.layout cimport (
     ARRAY, BOOLEAN, DOCUMENT_BYTES_MAX, HEAD_BYTES_MAX, NULL_KIND, NUMBER, OBJECT, STRING, TAG_FALSE, TAG_NULL, TAG_TRUE,
     after, content_of, count_of, kind_of, skip, write_head,
 )
-from node.engine.json.paths cimport ABSENT, DELETE, READ, TRY_UPDATE, UPDATE, UPSERT, Match, match_at, values_equal
+from node.engine.json.paths cimport ABSENT, READ, UPDATE, UPSERT, Match, match_at, values_equal
 from node.engine.json.request cimport (
-    NO_PATH, SYNTAX, Request, begin_get, count_texts, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse,
+    NO_PATH, Request, begin_get, count_texts, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse,
     set_limits, span_in,
 )
-from node.engine.json.text cimport double_of, put_scalar, refuse_depth, refuse_size
+from node.engine.json.text cimport double_of, is_integer, put_double, put_scalar, refuse_depth, refuse_size
 from node.engine.memory.alloc cimport Heap, heap_admits
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
-from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_type, is_compressed
+from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_expiry_ms, entry_type, is_compressed
 from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.requests.registry cimport Registry
@@ -47,15 +50,13 @@ cdef enum:
     KEY_OVERHEAD_BYTES = 64
     ANY_KIND = -1
 
-# With a legacy path, the reply is the first one that an action marks as FINAL, or else the last one.
-cdef enum:
-    FINAL, PROVISIONAL
-
 cdef tuple TYPE_NAMES = (b"null", b"boolean", b"number", b"string", b"array", b"object")  # by kind
-cdef tuple EXPECTED = (b"null", b"a bool", b"a number", b"a string", b"an array", b"an object")
+cdef tuple EXPECTED = (b"", b"not a bool", b"does not contains a number", b"not a string", b"not an array", b"not an object")
+cdef const char *NO_KEY = "ERR could not perform this operation on a key that doesn't exist"
+cdef const char *NOT_AT_ROOT = "ERR new objects must be created at the root"
 
 ctypedef int (*handler_fn)(Session s, Request r) except -1
-# Writes the reply for one match, and may record edits. Returns FINAL or PROVISIONAL.
+# Writes the reply for one match, and may record edits.
 ctypedef int (*action_fn)(Session s, Request r, const Match *match, const uint8_t *value) except -1
 
 cdef Request spare = None  # reused, so that a small command allocates nothing
@@ -67,7 +68,7 @@ cdef int _run(Session s, handler_fn handler) except -1:
     cdef Request r = spare if spare is not None else Request()
     cdef Py_ssize_t mark = s.out.used_bytes
     spare = None
-    r.memory.never_refused = r.path.replicated = s.apply_stream
+    r.memory.never_refused = s.apply_stream
     try:
         handler(s, r)
     except CommandError as error:
@@ -95,7 +96,7 @@ cdef int _check_arity(Session s, bint right) except -1:
 
 cdef int64_t _integer_at(Session s, int index, int64_t default) except? -1:
     if index < s.argc and not span_to_int64(s.argv[index], &default):
-        refuse("WRONGTYPE Value is not an integer")
+        refuse("Couldn't parse as integer")
     return default
 
 
@@ -115,7 +116,7 @@ cdef bint _open_document(Request r) except -1:
     if r.entry == NULL:
         return False
     if entry_type(r.entry) != TYPE_JSON:
-        refuse("WRONGTYPE Not a JSON document key")
+        refuse("Existing key has wrong Redis type")
     cdef Span document = document_of(r.entry)
     cdef Py_ssize_t at
     for at in range(64, min(document.len_bytes, 1024), 64):  # otherwise each skipped member would be a separate cache miss
@@ -131,15 +132,13 @@ cdef int _compile(Session s, Request r, int index) except -1:
 cdef int _select(Request r, int purpose) except -1:
     r.path.select(r.document, purpose)
     r.editor.begin(r.document)
-    if r.path.miss != NULL and r.path.count == 0 and (purpose >= UPDATE or r.path.legacy):
-        refuse(r.path.miss)
     return 0
 
 
 # Looks up the key, which must exist, and selects the path.
 cdef int _open(Session s, Request r, int path_index, int purpose) except -1:
     if not _find(s, r, 1, purpose):
-        refuse("NONEXISTENT Document key does not exist")
+        refuse(NO_KEY)
     _compile(s, r, path_index)
     return _select(r, purpose)
 
@@ -147,11 +146,19 @@ cdef int _open(Session s, Request r, int path_index, int purpose) except -1:
 # Opens the `key [path]` that ends a read command. False: the key is missing.
 cdef bint _open_if_present(Session s, Request r, int index) except -1:
     _check_arity(s, s.argc <= index + 2)
-    if not _find(s, r, index, READ):
-        return False
+    cdef bint present = _find(s, r, index, READ)
     _compile(s, r, index + 1)
+    if present:
+        _select_to_read(r)
+    return present
+
+
+# With a legacy path, a read concerns only the first match.
+cdef int _select_to_read(Request r) except -1:
     _select(r, READ)
-    return True
+    if r.path.legacy:
+        r.path.count = min(r.path.count, 1)
+    return 0
 
 
 # Limits the total size of the matches that a read walks. It can exceed the document's, because matches can repeat and nest.
@@ -189,54 +196,56 @@ cdef bint _plan(Session s, Request r) except -1:
     return True
 
 
-cdef int _commit(Session s, Request r) except -1:
-    if _plan(s, r):
-        apply_edits(s.keyspace, s.database, &r.key, r.entry, r.editor)
-        s.changed(1)
-    return 0
+cdef int _commit(Session s, Request r, int way) except -1:
+    return commit_and_replicate(s, r, way) if _plan(s, r) else 0
 
 
-cdef int _refuse_legacy(Request r, int kind) except -1:
-    if r.path.count == 0:
-        refuse(NO_PATH)
-    raise CommandError(b"WRONGTYPE JSON element is not " + EXPECTED[kind])
+cdef int _refuse_legacy(int kind) except -1:
+    raise CommandError(NO_PATH if kind == ANY_KIND else NO_PATH + b" or " + EXPECTED[kind])
 
 
-# Runs the action for each match of this kind, replies, and commits.
+cdef int _refuse_kind(int kind) except -1:
+    raise CommandError(b"WRONGTYPE wrong type of path value - expected " + TYPE_NAMES[kind])
+
+
+# Runs the action for each match of this kind, and replies. With a legacy path, the reply is that for the last one.
 cdef int _each(Session s, Request r, int kind, action_fn action) except -1:
     cdef Py_ssize_t index, mark = s.out.used_bytes
-    cdef bint found = False, final = False
+    cdef bint found = False
     cdef Match *match
     if not r.path.legacy:
         s.reply_array(r.path.count)
+
     for index in range(r.path.count):
         checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
-        if kind != ANY_KIND and kind != kind_of(r.document + match.at):
-            if not r.path.legacy:
-                s.reply_null()
-        elif not r.path.legacy:
-            action(s, r, match, r.document + match.at)
-        else:
+        if kind == ANY_KIND or kind == kind_of(r.document + match.at):
             found = True
-            s.rewind(mark)
-            if action(s, r, match, r.document + match.at) == FINAL and not final:
-                final, mark = True, s.out.used_bytes
-    if final:
-        s.rewind(mark)
-    if r.path.legacy and not found:
-        _refuse_legacy(r, kind)
-    return _commit(s, r)
+            if r.path.legacy:
+                s.rewind(mark)
+            action(s, r, match, r.document + match.at)
+        elif not r.path.legacy:
+            s.reply_null()
+    return _refuse_legacy(kind) if r.path.legacy and not found else 0
+
+
+cdef int _edit_each(Session s, Request r, int kind, action_fn action) except -1:
+    _each(s, r, kind, action)
+    return _commit(s, r, AS_COMMAND)
+
+
+# For reads that tell a legacy path without a match from one with a match of another kind.
+cdef int _check_legacy_match(Request r, int kind) except -1:
+    if not r.path.legacy:
+        return 0
+    if r.path.count == 0:
+        refuse(NO_PATH)
+    return _refuse_kind(kind) if kind_of(r.document + match_at(r.path, 0).at) != kind else 0
 
 
 # Returns whether to use RedisJSON's RESP3 replies. Redis's clients expect them; Valkey GLIDE does not, as valkey-json has none.
 cdef bint _is_typed(Session s) except -1:
     return s.resp == 3 and not (s.library_name is not None and s.library_name.startswith(b"Glide"))
-
-
-cdef bint _is_integer(const uint8_t *number) noexcept:
-    cdef int64_t ignored
-    return span_to_int64(content_of(number), &ignored)
 
 
 # --- JSON.GET and JSON.MGET ------------------------------------------------------------------------------
@@ -290,8 +299,9 @@ cdef int _mget(Session s, Request r) except -1:
 
 
 cdef int _reply_one_of_many(Session s, Request r) except -1:
-    if not _open_document(r):
+    if r.entry == NULL or entry_type(r.entry) != TYPE_JSON:
         return s.reply_null()
+    _open_document(r)
     if r.path.legacy:
         _select(r, READ)
         return _reply_text(s, r, r.document + match_at(r.path, 0).at) if r.path.count else s.reply_null()
@@ -307,11 +317,25 @@ cdef int _check_depth(Request r, uint32_t depth) except -1:
     return refuse_depth() if <int64_t> depth + r.depth > r.parser.depth_max else 0
 
 
-cdef int _need_root(Request r) except -1:
-    return refuse("SYNTAXERR A new Valkey key's path must be root") if r.path.first != 0 else 0
+# Keeps the matches that are present, or else the members to add. Only a static path adds one.
+cdef int _choose_targets(Session s, Request r, bint only_new) except -1:
+    cdef Py_ssize_t index, kept = 0
+    cdef bint present = _has_match(r, True)
+    if only_new or not present:
+        if not r.path.is_static and not s.apply_stream:
+            refuse("Err wrong static path")
+        if r.path.ends_with_index and not present and not s.apply_stream:
+            refuse("ERR array index out of range")
+
+    for index in range(r.path.count):
+        if (match_at(r.path, index).at != ABSENT) == present and not (present and only_new):
+            match_at(r.path, kept)[0] = match_at(r.path, index)[0]
+            kept += 1
+    r.path.count = kept
+    return 0
 
 
-# Records the edits that put the operand at each match, or merge it into them.
+# Records the edits that put the operand at each match, or merge it into those that are present.
 cdef int _upsert(Request r, bint merging) except -1:
     cdef Editor editor = r.editor
     cdef Piece member, value
@@ -320,23 +344,20 @@ cdef int _upsert(Request r, bint merging) except -1:
     if _has_match(r, False):
         editor.add(r.path.last_name(), after(r.path.last_name()) - r.path.last_name())
     mark = editor.data.used_bytes
-    if merging:
-        editor.add_patch(r.operand)
-    else:
-        buf_append(&editor.data, r.operand, after(r.operand) - r.operand)
+    buf_append(&editor.data, r.operand, after(r.operand) - r.operand)
     member, value = editor.since(0), editor.since(mark)
+
     for index in range(r.path.count):
         checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
         _check_depth(r, match.depth)
-        if match.at != ABSENT:
-            if merging:
-                checkpoint(after(r.operand) - r.operand + content_of(r.document + match.at).len_bytes)
-                editor.merge(match, r.operand)
-            else:
-                editor.replace(match, value)
-        elif not merging or r.operand[0] != TAG_NULL:
+        if match.at == ABSENT:
             editor.splice(match.parent, r.document + match.start, r.document + match.start, member, 1)
+        elif merging and kind_of(r.operand) == OBJECT:
+            checkpoint(after(r.operand) - r.operand + content_of(r.document + match.at).len_bytes)
+            editor.merge(match, r.operand)
+        else:
+            editor.replace(match, value)
     return 0
 
 
@@ -348,35 +369,65 @@ cdef bint _has_match(Request r, bint present) noexcept:
     return False
 
 
+# A client's write at the root keeps the key's expiry. In a stream it does not, as in valkey-json: our primary sends the expiry too.
+cdef inline int64_t _root_expiry(Session s) noexcept:
+    return EXPIRY_NONE if s.apply_stream else EXPIRY_KEEP
+
+
+# Stores the parsed argv[3] as the whole document.
+cdef int _set_root(Session s, Request r) except -1:
+    s.reply_ok()
+    if r.result is None:
+        put_document(s.keyspace, s.database, &r.key, _filled(&r.parser.out), _root_expiry(s))
+    else:
+        put_block(s.keyspace, s.database, &r.key, r.result.block, _root_expiry(s))
+    s.changed(1)
+    return replicate_document(s, &r.key, s.argv[3]) if writes_effects(s) else 0
+
+
 cdef int _set(Session s, Request r) except -1:
     cdef bint nx = s.argc == 5 and span_is(s.argv[4], "NX"), xx = s.argc == 5 and span_is(s.argv[4], "XX")
-    _check_arity(s, s.argc <= 5)
-    if s.argc == 5 and not nx and not xx:
-        refuse(SYNTAX)
+    if s.argc > 4 and not nx and not xx:
+        refuse("ERR syntax error")
     if s.argv[3].len_bytes >= STEPPED_TEXT_BYTES_MIN and may_step(s):
         r = parsed_in_steps(s)
         if r is None:
             return 0
-    _compile(s, r, 2)
-    if _find(s, r, 1, UPSERT):
-        _select(r, UPSERT)
-        if (nx or xx) and _has_match(r, nx):
-            return s.reply_null()
-    else:
-        _need_root(r)
-        if xx:
-            return s.reply_null()
+    nx &= not s.apply_stream  # the primary has found that the condition holds
+
+    cdef bint present = _find(s, r, 1, UPSERT)
     if r.result is None:
         _parse(s, r, 3, 1)
+    if xx and not present:
+        return s.reply_null()
+    _compile(s, r, 2)
+    if r.path.first == 0:
+        return s.reply_null() if nx and present else _set_root(s, r)
+    if not present:
+        refuse(NOT_AT_ROOT)
+
+    _select(r, UPDATE if xx else UPSERT)
+    if not xx:
+        _choose_targets(s, r, nx)
+    if r.path.count == 0:
+        return s.reply_null()
     s.reply_ok()
-    if r.path.first != 0:
-        _upsert(r, False)
-        return _commit(s, r)
-    if r.result is None:
-        put_document(s.keyspace, s.database, &r.key, _filled(&r.parser.out), EXPIRY_NONE)
-    else:
-        put_block(s.keyspace, s.database, &r.key, r.result.block, EXPIRY_NONE)
-    return s.changed(1)
+    _upsert(r, False)
+    return _commit(s, r, AS_COMMAND)
+
+
+# Replicates each document of a JSON.MSET as a whole.
+cdef int _replicate_copies(Session s, Request r, dict copies) except -1:
+    cdef bytes name, copy
+    cdef bint begun = len(copies) > 1 and begin_effects(s)
+    try:
+        for name, copy in copies.items():
+            r.key = s.keyspace.locate(span_in(name))
+            replicate_stored(s, r, &r.key, span_in(copy).at)
+    finally:
+        if begun:
+            s.close_transaction_effects()
+    return 0
 
 
 # Works on copies of the documents, so that an error in any triple changes nothing.
@@ -385,23 +436,27 @@ cdef int _mset(Session s, Request r) except -1:
     cdef bytes name, copy
     cdef Heap *heap = s.keyspace.store.heap
     cdef size_t need_bytes = 0
+    cdef bint is_portable = True
     cdef int index
     _check_arity(s, s.argc % 3 == 1)
     for index in range(1, s.argc, 3):
         name = span_bytes(s.argv[index])
         _compile(s, r, index + 1)
+        if not _find(s, r, index, UPSERT) and r.path.first != 0 and name not in copies:
+            refuse(NOT_AT_ROOT)
         if name in copies:
             r.document = span_in(copies[name]).at
-        elif not _find(s, r, index, UPSERT) and r.path.first != 0:
-            refuse(SYNTAX)
         elif r.entry != NULL and block_of(r.entry) == NULL:  # a large document is freed only later
             freed_bytes[name] = KEY_OVERHEAD_BYTES + len(name) + document_of(r.entry).len_bytes
         _parse(s, r, index + 2, 1)
         if r.path.first == 0:
             r.memory.add(r.parser.out.used_bytes)
-            copies[name], expiries[name] = span_bytes(_filled(&r.parser.out)), EXPIRY_NONE
+            copies[name], expiries[name] = span_bytes(_filled(&r.parser.out)), _root_expiry(s)
+            is_portable &= r.entry == NULL or entry_expiry_ms(r.entry) == EXPIRY_NONE
             continue
         _select(r, UPSERT)
+        _choose_targets(s, r, False)
+        is_portable &= r.path.is_portable and r.path.count > 0
         _upsert(r, False)
         if _plan(s, r):
             checkpoint(r.editor.new_bytes)
@@ -422,7 +477,7 @@ cdef int _mset(Session s, Request r) except -1:
         r.key = s.keyspace.locate(span_in(name))
         put_document(s.keyspace, s.database, &r.key, span_in(copy), expiries.get(name, EXPIRY_KEEP))
         s.changed(1)
-    return 0
+    return _replicate_copies(s, r, copies) if writes_effects(s) and not is_portable else 0
 
 
 cdef int _by_position(const void *one, const void *other) noexcept nogil:
@@ -431,24 +486,15 @@ cdef int _by_position(const void *one, const void *other) noexcept nogil:
     return a.start - b.start or b.parent - a.parent
 
 
-cdef int _merge(Session s, Request r) except -1:
+# Drops the matches that lie within another match, and sorts the rest by position.
+cdef int _keep_outermost(Request r) except -1:
     cdef Py_ssize_t index, kept = 0, start = 0, end = 0
     cdef Match *match
-    _compile(s, r, 2)
-    _parse(s, r, 3, 1)
-    s.reply_ok()
-    if not _find(s, r, 1, UPSERT):
-        _need_root(r)
-        r.editor.begin(NULL)
-        r.editor.add_patch(r.operand)
-        put_document(s.keyspace, s.database, &r.key, _filled(&r.editor.data), EXPIRY_NONE)
-        return s.changed(1)
-    _select(r, UPSERT)
-    if r.path.count * r.parser.out.used_bytes > DOCUMENT_BYTES_MAX:
-        refuse_size()
-    if r.path.count > 1:  # merge only the outermost of nested matches, because their edits would collide
+    if r.path.count > 1:
         qsort(match_at(r.path, 0), <size_t> r.path.count, sizeof(Match), _by_position)
+
     for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
         if not start <= match.parent < end:
             if match.at != ABSENT:
@@ -456,38 +502,63 @@ cdef int _merge(Session s, Request r) except -1:
             match_at(r.path, kept)[0] = match[0]
             kept += 1
     r.path.count = kept
+    return 0
+
+
+cdef int _merge(Session s, Request r) except -1:
+    cdef bint present = _find(s, r, 1, UPSERT)
+    _parse(s, r, 3, 1)
+    _compile(s, r, 2)
+    if not present:
+        return _set_root(s, r) if r.path.first == 0 else refuse(NOT_AT_ROOT)
+
+    _select(r, UPSERT)
+    _choose_targets(s, r, False)
+    if r.path.count == 0:
+        return s.reply_null()
+    if r.path.count * r.parser.out.used_bytes > DOCUMENT_BYTES_MAX:
+        refuse_size()
+
+    s.reply_ok()
+    _keep_outermost(r)  # the edits of nested matches would collide
     _upsert(r, True)
-    return _commit(s, r)
+    cdef bint has_null = b"null" in span_bytes(s.argv[3])  # valkey-json drops those that RedisJSON stores
+    return _commit(s, r, AS_RESULT if has_null and (_has_match(r, False) or r.operand[0] == TAG_NULL) else AS_COMMAND)
+
+
+# Whether the matches, which are all outermost, are all the items of the root.
+cdef bint _are_all_items(Request r) except -1:
+    cdef Py_ssize_t index
+    for index in range(r.path.count):
+        if match_at(r.path, index).parent != 0:
+            return False
+    return r.path.count > 0 and r.path.count == count_of(r.document)
 
 
 cdef int _delete(Session s, Request r) except -1:
-    cdef Py_ssize_t index, count = 0
+    cdef Py_ssize_t index
     _check_arity(s, s.argc <= 3)
-    if not _find(s, r, 1, DELETE):
+    if not _find(s, r, 1, UPDATE):
         s.keyspace.remove(s.database, &r.key)  # ends a lease
         return s.reply_int64(0)
     _compile(s, r, 2)
-    _select(r, DELETE)
-    if r.path.first == 0:
-        s.reply_int64(1)
-        return s.changed(s.keyspace.remove(s.database, &r.key))
+    _select(r, UPDATE)
+    _keep_outermost(r)
+    s.reply_int64(r.path.count)
+
+    # An emptied document goes with its key. In a stream it stays, as in valkey-json: our primary sends a DEL.
+    if (r.path.count > 0 and match_at(r.path, 0).parent == ABSENT) or (not s.apply_stream and _are_all_items(r)):
+        s.changed(s.keyspace.remove(s.database, &r.key))
+        return effect_delete(s, r.key.name) if r.path.first != 0 else 0
+
     for index in range(r.path.count):
         checkpoint(ITEM_WORK)
-        if match_at(r.path, index).parent != ABSENT:  # a filter that matches the root does not delete the key
-            r.editor.remove(match_at(r.path, index))
-            count += 1
-    s.reply_int64(count)
-    return _commit(s, r)
-
-
-cdef int _put_number(Request r, const Match *match, Span text) except -1:
-    cdef Py_ssize_t mark = r.editor.data.used_bytes
-    put_scalar(&r.editor.data, NUMBER, text)
-    return r.editor.replace(match, r.editor.since(mark))
+        r.editor.remove(match_at(r.path, index))
+    return _commit(s, r, AS_REMOVAL)
 
 
 cdef int _clear(Session s, Request r) except -1:
-    cdef Py_ssize_t index, count = 0
+    cdef Py_ssize_t index, mark, count = 0
     cdef uint8_t head[HEAD_BYTES_MAX]
     cdef const uint8_t *value
     cdef Match *match
@@ -496,88 +567,73 @@ cdef int _clear(Session s, Request r) except -1:
     for index in range(r.path.count):
         checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
-        value = r.document + match.at
-        if value[0] == TAG_TRUE:
-            head[0] = TAG_FALSE
-            r.editor.replace(match, r.editor.add(head, 1))
-        elif kind_of(value) == NUMBER and double_of(value, True) != 0:
-            _put_number(r, match, span_of(b"0.0", 1 if _is_integer(value) else 3))
-        elif kind_of(value) >= STRING and content_of(value).len_bytes > 0:
-            r.editor.replace(match, r.editor.add(head, write_head(head, kind_of(value), 0, 0)))
+        value, mark = r.document + match.at, r.editor.data.used_bytes
+        if kind_of(value) == NUMBER and double_of(value, True) != 0:
+            put_scalar(&r.editor.data, NUMBER, span_of(b"0", 1))
+        elif kind_of(value) >= ARRAY and content_of(value).len_bytes > 0:
+            r.editor.add(head, write_head(head, kind_of(value), 0, 0))
         else:
             continue
+        r.editor.replace(match, r.editor.since(mark))
         count += 1
     s.reply_int64(count)
-    return _commit(s, r)
+    return _commit(s, r, AS_RESULT)
 
 
 # --- numbers, booleans and strings -----------------------------------------------------------------------
 
-# Writes the result's text, at most 32 bytes. Returns its length.
-cdef Py_ssize_t _calculate(const uint8_t *left, const uint8_t *right, bint multiply, uint8_t *text) except -1:
+# Appends the result to `out`. It is an integer only if both operands are.
+cdef int _calculate(Session s, const uint8_t *left, const uint8_t *right, bint multiply, Buf *out) except -1:
     cdef int64_t a, b, exact
+    cdef uint8_t text[24]
     if span_to_int64(content_of(left), &a) and span_to_int64(content_of(right), &b):
         if not (__builtin_mul_overflow(a, b, &exact) if multiply else __builtin_add_overflow(a, b, &exact)):
-            return int64_to_bytes(exact, text)
+            return put_scalar(out, NUMBER, span_of(text, int64_to_bytes(exact, text)))
+        if not s.apply_stream:
+            refuse("ERR numeric overflow")
+
     cdef double x = double_of(left, True), y = double_of(right, True), result = x * y if multiply else x + y
-    if isinf(result):
-        if multiply:
-            refuse("OVERFLOW Multiplication would overflow")
-        else:
-            refuse("OVERFLOW Addition would overflow")
-    if multiply and fabs(result) < 9223372036854775808.0 and <double> <int64_t> result == result:
-        return int64_to_bytes(<int64_t> result, text)
-    if 1e16 <= fabs(result) < 1e17:  # the shortest form has an exponent here, but older members store an integer
-        return int64_to_bytes(<int64_t> result, text)
-    cdef char *shortest = PyOS_double_to_string(result, c'r', 0, 0, NULL)
-    cdef size_t len_bytes = strlen(shortest)
-    memcpy(text, shortest, len_bytes)
-    PyMem_Free(shortest)
-    return <Py_ssize_t> len_bytes
+    return refuse("ERR result is not a number") if isinf(result) else put_double(out, result)
 
 
 cdef int _arithmetic(Session s, Request r) except -1:
     cdef bint multiply = s.command.name == "json.nummultby", typed = _is_typed(s)
-    cdef uint8_t result[33]  # a stored number, or null
-    cdef Py_ssize_t index
+    cdef uint8_t null = TAG_NULL
+    cdef const uint8_t *result
+    cdef Py_ssize_t index, mark = -1
     cdef Match *match
-    try:
-        _parse(s, r, 3, 1)
-    except CommandError:
-        r.operand = NULL
-    if r.operand == NULL or kind_of(r.operand) != NUMBER:
-        refuse("WRONGTYPE Value is not a number")
     _open(s, r, 2, UPDATE)
+    _parse(s, r, 3, 1)
+    if kind_of(r.operand) != NUMBER:
+        refuse("bad input number")
+
     r.printer.reset()
     if typed:
-        s.reply_array(1 if r.path.legacy else r.path.count)
+        s.reply_array(r.path.count)
     else:
         r.printer.open(c'[')
-    result[0] = TAG_NULL
     for index in range(r.path.count):
         checkpoint(ITEM_WORK)
-        match = match_at(r.path, index)
+        match, result = match_at(r.path, index), &null
         if kind_of(r.document + match.at) == NUMBER:
-            write_head(result, NUMBER, <uint32_t> _calculate(r.document + match.at, r.operand, multiply, &result[1]), 0)
-            _put_number(r, match, content_of(result))
-        if not r.path.legacy:
-            r.printer.item(index == 0)
-            if typed:
-                _reply_resp(s, result, True)
-            else:
-                r.printer.write(result)
-            result[0] = TAG_NULL
-    if r.path.legacy:
-        if result[0] == TAG_NULL:
-            _refuse_legacy(r, NUMBER)
+            mark = r.editor.data.used_bytes
+            _calculate(s, r.document + match.at, r.operand, multiply, &r.editor.data)
+            r.editor.replace(match, r.editor.since(mark))
+            result = r.editor.data.data + mark
         if typed:
-            _reply_resp(s, result, True)
-        else:
-            s.reply_bulk(content_of(result))
+            _reply_resp(s, result)
+        elif not r.path.legacy:
+            r.printer.item(index == 0)
+            r.printer.write(result)
+
+    if not typed and r.path.legacy:
+        if mark < 0:
+            _refuse_legacy(NUMBER)
+        s.reply_bulk(content_of(r.editor.data.data + mark))
     elif not typed:
         r.printer.close(c']', True)
         s.reply_bulk(_filled(&r.printer.out))
-    return _commit(s, r)
+    return _commit(s, r, AS_RESULT)
 
 
 cdef int _toggle_one(Session s, Request r, const Match *match, const uint8_t *value) except -1:
@@ -588,8 +644,8 @@ cdef int _toggle_one(Session s, Request r, const Match *match, const uint8_t *va
 
 cdef int _toggle(Session s, Request r) except -1:
     _check_arity(s, s.argc <= 3)
-    _open(s, r, 2, TRY_UPDATE)
-    return _each(s, r, BOOLEAN, _toggle_one)
+    _open(s, r, 2, UPDATE)
+    return _edit_each(s, r, BOOLEAN, _toggle_one)
 
 
 cdef int _strappend_one(Session s, Request r, const Match *match, const uint8_t *value) except -1:
@@ -597,8 +653,7 @@ cdef int _strappend_one(Session s, Request r, const Match *match, const uint8_t 
     cdef uint8_t head[HEAD_BYTES_MAX]
     r.editor.splice(match.parent, value, content_of(value).at, r.editor.add(head, write_head(head, STRING, len_bytes, 0)), 0)
     r.editor.splice(match.parent, after(value), after(value), r.piece, 0)
-    s.reply_int64(len_bytes)
-    return PROVISIONAL
+    return s.reply_int64(len_bytes)
 
 
 cdef int _strappend(Session s, Request r) except -1:
@@ -606,9 +661,9 @@ cdef int _strappend(Session s, Request r) except -1:
     _open(s, r, 2 if s.argc == 4 else s.argc, UPDATE)
     _parse(s, r, s.argc - 1, 1)
     if kind_of(r.operand) != STRING:
-        refuse("WRONGTYPE Value is not a string")
+        _refuse_kind(STRING)
     r.piece = r.editor.add(content_of(r.operand).at, content_of(r.operand).len_bytes)
-    return _each(s, r, STRING, _strappend_one)
+    return _edit_each(s, r, STRING, _strappend_one)
 
 
 # --- arrays ----------------------------------------------------------------------------------------------
@@ -616,6 +671,11 @@ cdef int _strappend(Session s, Request r) except -1:
 cdef const uint8_t *_element(const uint8_t *array, int64_t index) noexcept:
     checkpoint_quietly(4 * index)
     return after(array) if index == count_of(array) else skip(content_of(array).at, index)
+
+
+# A negative index counts from the end, and stops at the first element.
+cdef inline int64_t _from_start(int64_t index, int64_t count) noexcept:
+    return max(index + count, 0) if index < 0 else index
 
 
 cdef int _insert_at(Session s, Request r, const Match *match, const uint8_t *at) except -1:
@@ -629,9 +689,11 @@ cdef int _append_one(Session s, Request r, const Match *match, const uint8_t *ar
 
 
 cdef int _insert_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
-    cdef int64_t count = count_of(array), index = r.start if r.start >= 0 else r.start + count if count else 0
+    cdef int64_t count = count_of(array), index = r.start if r.start >= 0 else r.start + count
+    if count == 0 and s.apply_stream:
+        index = 0
     if not 0 <= index <= count:
-        refuse("OUTOFBOUNDARIES Array index is out of bounds")
+        refuse("ERR index out of bounds")
     return _insert_at(s, r, match, _element(array, index))
 
 
@@ -639,7 +701,7 @@ cdef int _add_elements(Session s, Request r, int first, action_fn action) except
     _open(s, r, 2, UPDATE)
     _parse(s, r, first, s.argc - first)
     r.piece = r.editor.add(r.operand, r.parser.out.used_bytes)
-    return _each(s, r, ARRAY, action)
+    return _edit_each(s, r, ARRAY, action)
 
 
 cdef int _arrappend(Session s, Request r) except -1:
@@ -654,9 +716,8 @@ cdef int _arrinsert(Session s, Request r) except -1:
 cdef int _pop_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
     cdef int64_t count = count_of(array)
     if count == 0:
-        s.reply_null()
-        return PROVISIONAL
-    cdef const uint8_t *element = _element(array, max(r.start + count, 0) if r.start < 0 else min(r.start, count - 1))
+        return s.reply_null()
+    cdef const uint8_t *element = _element(array, min(_from_start(r.start, count), count - 1))
     r.editor.splice(match.at, element, after(element), Piece(0, 0), -1)
     return _reply_text(s, r, element)
 
@@ -666,14 +727,12 @@ cdef int _arrpop(Session s, Request r) except -1:
     r.start = _integer_at(s, 3, -1)
     _open(s, r, 2, UPDATE)
     _limit_walk(r)
-    return _each(s, r, ARRAY, _pop_one)
+    return _edit_each(s, r, ARRAY, _pop_one)
 
 
 cdef int _trim_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
     cdef int64_t count = count_of(array)
-    # valkey-json empties the array if `stop` is negative. Redis's users mean "from the end", and would lose their data.
-    cdef int64_t end = max(r.stop + count + 1, 0) if r.stop < 0 else min(r.stop, count - 1) + 1
-    cdef int64_t start = max(0, min(r.start + count if r.start < 0 and r.stop < 0 else r.start, end))
+    cdef int64_t end = min(_from_start(r.stop, count), count - 1) + 1, start = min(_from_start(r.start, count), end)
     r.editor.splice(match.at, content_of(array).at, _element(array, start), Piece(0, 0), -start)
     r.editor.splice(match.at, _element(array, end), after(array), Piece(0, 0), end - count)
     return s.reply_int64(end - start)
@@ -682,15 +741,17 @@ cdef int _trim_one(Session s, Request r, const Match *match, const uint8_t *arra
 cdef int _arrtrim(Session s, Request r) except -1:
     r.start, r.stop = _integer_at(s, 3, 0), _integer_at(s, 4, 0)
     _open(s, r, 2, UPDATE)
-    return _each(s, r, ARRAY, _trim_one)
+    _each(s, r, ARRAY, _trim_one)
+    return _commit(s, r, AS_COMMAND if r.stop == -1 or min(r.start, r.stop) >= 0 else AS_RESULT)
 
 
 cdef int _index_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
     cdef int64_t index, count = count_of(array)
     cdef const uint8_t *element = content_of(array).at
-    for index in range(count if r.stop == 0 or r.stop == -1 else min(r.stop, count)):
+    cdef int64_t start = min(_from_start(r.start, count), count - 1)
+    for index in range(count if r.stop == 0 else min(_from_start(r.stop, count), count)):
         checkpoint(ITEM_WORK)
-        if index >= r.start and values_equal(element, r.operand):
+        if index >= start and values_equal(element, r.operand, True):
             return s.reply_int64(index)
         element = after(element)
     return s.reply_int64(-1)
@@ -699,8 +760,12 @@ cdef int _index_one(Session s, Request r, const Match *match, const uint8_t *arr
 cdef int _arrindex(Session s, Request r) except -1:
     _check_arity(s, s.argc <= 6)
     r.start, r.stop = _integer_at(s, 4, 0), _integer_at(s, 5, 0)
-    _open(s, r, 2, READ)
     _parse(s, r, 3, 1)
+    if not _find(s, r, 1, READ):
+        refuse(NO_PATH)
+    _compile(s, r, 2)
+    _select_to_read(r)
+    _check_legacy_match(r, ARRAY)
     _limit_walk(r)
     return _each(s, r, ARRAY, _index_one)
 
@@ -711,32 +776,50 @@ cdef int _length_one(Session s, Request r, const Match *match, const uint8_t *va
     return s.reply_int64(content_of(value).len_bytes if kind_of(value) == STRING else count_of(value))
 
 
-cdef int _length(Session s, Request r) except -1:
-    cdef int kind = STRING if s.command.name == "json.strlen" else ARRAY if s.command.name == "json.arrlen" else OBJECT
-    return _each(s, r, kind, _length_one) if _open_if_present(s, r, 1) else s.reply_null()
+cdef int _strlen(Session s, Request r) except -1:
+    if not _open_if_present(s, r, 1):
+        return s.reply_null() if r.path.legacy else refuse(NO_KEY)
+    _check_legacy_match(r, STRING)
+    return _each(s, r, STRING, _length_one)
+
+
+cdef int _arrlen(Session s, Request r) except -1:
+    if not _open_if_present(s, r, 1):
+        return s.reply_null() if r.path.legacy else refuse(NO_KEY)
+    if r.path.legacy and r.path.count == 0:
+        refuse(NO_PATH)
+    return _each(s, r, ARRAY, _length_one)
+
+
+cdef int _objlen(Session s, Request r) except -1:
+    if not _open_if_present(s, r, 1):
+        return s.reply_null() if r.path.legacy else _refuse_legacy(OBJECT)
+    if r.path.legacy and r.path.count == 0:
+        return s.reply_null()
+    _check_legacy_match(r, OBJECT)
+    return _each(s, r, OBJECT, _length_one)
 
 
 cdef int _keys_one(Session s, Request r, const Match *match, const uint8_t *value) except -1:
-    cdef Py_ssize_t _, count = count_of(value) if kind_of(value) == OBJECT else 0
     cdef const uint8_t *name = content_of(value).at
-    s.reply_array(count)
-    for _ in range(count):
+    s.reply_array(count_of(value))
+    while name < after(value):
         s.reply_bulk(content_of(name))
         name = skip(name, 2)
-    return FINAL if count else PROVISIONAL
+    return 0
 
 
 cdef int _objkeys(Session s, Request r) except -1:
-    if not _open_if_present(s, r, 1) or (r.path.legacy and r.path.count == 0):
+    if not _open_if_present(s, r, 1):
+        return s.reply_null() if r.path.legacy else refuse(NO_KEY)
+    if r.path.legacy and r.path.count == 0:
         return s.reply_null()
     _limit_walk(r)
-    return _each(s, r, OBJECT if r.path.legacy else <int> ANY_KIND, _keys_one)
+    return _each(s, r, OBJECT, _keys_one)
 
 
 cdef int _type_one(Session s, Request r, const Match *match, const uint8_t *value) except -1:
-    if kind_of(value) == NUMBER and _is_integer(value):
-        return s.reply_simple("integer")
-    return s.reply_simple(TYPE_NAMES[kind_of(value)])
+    return s.reply_value(b"integer" if kind_of(value) == NUMBER and is_integer(value) else TYPE_NAMES[kind_of(value)])
 
 
 cdef int _type(Session s, Request r) except -1:
@@ -747,7 +830,7 @@ cdef int _type(Session s, Request r) except -1:
     return _each(s, r, ANY_KIND, _type_one)
 
 
-cdef int _reply_resp(Session s, const uint8_t *value, bint typed) except -1:
+cdef int _reply_resp(Session s, const uint8_t *value) except -1:
     cdef int kind = kind_of(value)
     cdef const uint8_t *at = content_of(value).at
     cdef int64_t number
@@ -755,27 +838,25 @@ cdef int _reply_resp(Session s, const uint8_t *value, bint typed) except -1:
         return s.reply_null()
     if kind == BOOLEAN:
         return s.reply_simple("true") if value[0] == TAG_TRUE else s.reply_simple("false")
-    if kind == NUMBER and span_to_int64(content_of(value), &number):
-        return s.reply_int64(number)
-    if kind < ARRAY:
-        return s.reply_double(double_of(value, True)) if kind == NUMBER and typed else s.reply_bulk(content_of(value))
-    s.reply_array(count_of(value) + 1)
+    if kind == NUMBER:
+        return s.reply_int64(number) if span_to_int64(content_of(value), &number) else s.reply_double(double_of(value, True))
+    if kind == STRING:
+        return s.reply_bulk(content_of(value))
+
     if kind == ARRAY:
+        s.reply_array(1 + count_of(value))
         s.reply_simple("[")
     else:
+        s.reply_array(1 + 2 * count_of(value))
         s.reply_simple("{")
     while at < after(value):
-        if kind == OBJECT:
-            s.reply_array(2)
-            s.reply_bulk(content_of(at))
-            at = after(at)
-        _reply_resp(s, at, typed)
+        _reply_resp(s, at)
         at = after(at)
     return 0
 
 
 cdef int _resp_one(Session s, Request r, const Match *match, const uint8_t *value) except -1:
-    return _reply_resp(s, value, _is_typed(s))
+    return _reply_resp(s, value)
 
 
 # Returns the number of values nested within this one or, with `depth`, its depth.
@@ -802,7 +883,9 @@ cdef int _debug_one(Session s, Request r, const Match *match, const uint8_t *val
 cdef int _describe(Session s, Request r) except -1:
     cdef bint resp = s.command.name == "json.resp"
     if not _open_if_present(s, r, 1 if resp else 2):
-        return s.reply_null()
+        if resp or not span_is(s.argv[1], "MEMORY"):
+            return s.reply_null()
+        return s.reply_int64(0) if r.path.legacy else s.reply_array(0)
     _limit_walk(r)
     return _each(s, r, ANY_KIND, _resp_one) if resp else _each(s, r, ANY_KIND, _debug_one)
 
@@ -839,7 +922,9 @@ def install(Registry registry not None):
     _register(registry, "arrpop", _arrpop)
     _register(registry, "arrtrim", _arrtrim)
     _register(registry, "arrindex", _arrindex)
-    _register(registry, "strlen arrlen objlen", _length)
+    _register(registry, "strlen", _strlen)
+    _register(registry, "arrlen", _arrlen)
+    _register(registry, "objlen", _objlen)
     _register(registry, "objkeys", _objkeys)
     _register(registry, "type", _type)
     _register(registry, "resp debug|memory debug|fields debug|depth", _describe)

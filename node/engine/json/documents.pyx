@@ -220,6 +220,7 @@ cdef class Saver(ModuleSaver):
 cdef class Loader(ModuleLoader):
     cdef int take(self, const ModuleField *field) except -1:
         cdef Parser parser = Parser()
+        parser.keeps_spelling = self.version != 4  # valkey-json and older releases store numbers that a double would round
         if field.kind != FIELD_STRING or self.value != NULL or self.run.used_bytes > 0:
             raise ValueError("a JSON document must be one string")
         cdef bytes text = json_of_cbor(span_bytes(field.text)) if self.version == 4 else None

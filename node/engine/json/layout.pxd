@@ -2,7 +2,7 @@
 # never leaves the process, so readers trust it.
 #
 #     tag 0..127                  a string of that many bytes, unescaped
-#     tag 128..223                a number of (tag - 128) characters, as the client wrote it
+#     tag 128..223                a number of (tag - 128) characters
 #     TAG_NULL, _FALSE, _TRUE
 #     TAG_LONG_STRING, _NUMBER    u32 length, then the same
 #     TAG_ARRAY, _OBJECT          u8 length of the content, then the items; a member is a string and a value

@@ -7,9 +7,9 @@ from node.engine.memory.buf cimport Buf
 from node.engine.requests.queries cimport QueryMemory
 from node.engine.memory.span cimport Span
 
-# The purpose of a selection. All but READ match a value only once. From UPDATE on, commands report `Path.miss`.
+# The purpose of a selection. All but READ match a value only once.
 cdef enum:
-    READ, TRY_UPDATE, UPDATE, DELETE, UPSERT
+    READ, UPDATE, UPSERT
 
 cdef enum:
     ABSENT = -1
@@ -22,17 +22,20 @@ cdef struct Match:
     uint32_t depth  # 0 for the root
 
 
-# Numbers compare by value, and objects in any order.
-cdef bint values_equal(const uint8_t *left, const uint8_t *right) except -1
+# Numbers compare by value, and objects in any order. With `typed`, an integer differs from every other kind of number.
+cdef bint values_equal(const uint8_t *left, const uint8_t *right, bint typed) except -1
 
 
 @cython.final
 cdef class Path:
-    cdef bint legacy  # the path does not start with $
+    cdef bint legacy  # see is_jsonpath
     cdef int first  # the first step, as an index into `ops`; 0: the path is the root
     cdef int last
     cdef int descents
-    cdef bint may_repeat  # the path has a union or a filter, so it may match a value twice
+    cdef bint may_repeat  # the path has a union, so it may match a value twice
+    cdef bint is_static  # each step is one name or one index
+    cdef bint is_portable  # it is static, and valkey-json selects the same value with it
+    cdef bint ends_with_index
     cdef Buf ops
     cdef Parser literals  # its `out` holds names and constants
     # While compiling.
@@ -42,7 +45,6 @@ cdef class Path:
     # The state of the running selection.
     cdef const uint8_t *document  # borrowed
     cdef int purpose
-    cdef bint replicated  # the write comes from a primary or the log, so it must select what it selected there
     cdef Buf frames
     cdef Buf matches
     cdef Py_ssize_t count
@@ -50,7 +52,6 @@ cdef class Path:
     cdef int64_t work_left
     cdef QueryMemory memory  # None for an index's path, which must not fail for memory-limit
     cdef int64_t counted_bytes
-    cdef const char *miss  # the error if the path failed before its first branching step; otherwise NULL
 
     cdef int compile(self, Span text) except -1  # raises CommandError with the offset
     cdef int begin(self, const uint8_t *document, int purpose) except -1
@@ -58,6 +59,11 @@ cdef class Path:
     cdef bint step(self, int64_t *budget) except -1
     cdef int select(self, const uint8_t *document, int purpose) except -1  # runs `begin` and all steps
     cdef const uint8_t *last_name(self) noexcept  # the path's last member name, in stored form
+
+
+# False: it is a legacy path, which may start with a name such as $ref.
+cdef inline bint is_jsonpath(Span text) noexcept:
+    return text.len_bytes > 0 and text.at[0] == c'$' and (text.len_bytes == 1 or text.at[1] in b".[")
 
 
 cdef inline Match *match_at(Path path, Py_ssize_t index) noexcept:

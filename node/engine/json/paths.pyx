@@ -1,7 +1,7 @@
-"""JSONPath and legacy paths, with the meaning that valkey-json gives them.
+"""JSONPath and legacy paths, with the meaning that RedisJSON gives them.
 
 A path compiles to linked operations. The selection keeps its own stack of (operation, value) frames, so it can stop after
-any value. Its limits depend only on the path and the document, so a replica always selects the same as its primary.
+any value. Its limits depend only on the path and the document.
 """
 
 cimport cython
@@ -10,7 +10,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memset
 
 from node.engine.json.layout cimport ARRAY, NUMBER, NUMBER_BYTES_MAX, OBJECT, STRING, TAG_ARRAY, after, content_of, count_of, kind_of, skip
-from node.engine.json.text cimport Names, double_of, names_of, put_scalar
+from node.engine.json.text cimport Names, double_of, is_integer, names_of, put_scalar
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint, checkpoint_quietly
 from node.engine.requests.queries cimport count_peak
@@ -37,7 +37,7 @@ cdef enum:
     END, MEMBER, INDEX, SLICE, WILDCARD, DESCENT, FILTER  # steps
     LITERAL, FROM_CURRENT, FROM_ROOT, ANY_OF, ALL_OF, NEGATION, COMPARISON  # parts of a filter
 
-# A comparison is the set of outcomes that it accepts.
+# A comparison is the set of outcomes that it accepts. `!=` is the negation of `==`.
 cdef enum:
     LESS = 1
     EQUAL = 2
@@ -54,8 +54,7 @@ cdef struct Op:
     int stride
     int outcomes  # COMPARISON
     int found  # FROM_ROOT: its match in this document, ABSENT or UNKNOWN
-    bint definite  # a step of the main path that is applied to at most one value
-    bint after_wildcard  # FILTER: it has replaced the wildcard before it
+    bint is_list  # FROM_*: it is compared, and may have several values
 
 cdef struct Frame:
     Match value
@@ -85,7 +84,7 @@ cdef inline int _add(Path p, int kind, int inner) except -1:
 
 
 cdef int _invalid(Path p, const char *reason) except -1:
-    raise CommandError(b"SYNTAXERR Invalid JSON path at offset %d: %b" % (p.at, reason))
+    raise CommandError(b"Error occurred at position %d, %b" % (p.at, reason))
 
 
 cdef int _refuse(const char *text) except -1:
@@ -171,7 +170,6 @@ cdef int _selector(Path p) except -1:
     if _accept(p, c'*'):
         return _add(p, WILDCARD, 0)
     if _accept(p, c'?'):
-        p.may_repeat = True
         return _add(p, FILTER, _junction(p, ANY_OF))
     index = _add(p, INDEX, 0)
     cdef Op *op = _op(p, index)
@@ -222,21 +220,20 @@ cdef inline bint _is_single(Op *op) noexcept:
     return op.kind <= INDEX and op.other == 0
 
 
+cdef bint _are_single(Path p, int step) noexcept:
+    while step != 0 and _is_single(_op(p, step)):
+        step = _op(p, step).next
+    return step == 0
+
+
 # Compiles a chain of steps and returns the first. Within a filter, the chain ends at a character that cannot start a step.
 cdef int _steps(Path p, bint main) except -1:
     cdef int first = 0, last = 0, step
-    cdef bint definite = main, descending = False
+    cdef bint descending = False
     while _peek(p) >= 0 if main else descending or _peek(p) in (c'.', c'['):
         descending = not descending and _accept(p, c'.') and _accept(p, c'.')
         p.descents += descending
         step = _add(p, DESCENT, 0) if descending else _segment(p)
-        if _op(p, step).kind == FILTER and _op(p, last).kind == WILDCARD and not _op(p, last).other | _op(p, step).other:
-            _op(p, last).kind = FILTER  # valkey-json reads [*][?(...)] as [?(...)]
-            _op(p, last).inner = _op(p, step).inner
-            _op(p, last).after_wildcard = True
-            continue
-        _op(p, step).definite = definite
-        definite = definite and _is_single(_op(p, step))
         first = first or step
         while last != 0:
             _op(p, last).next = step
@@ -260,38 +257,24 @@ cdef int _operand(Path p) except -1:
     return op
 
 
-cdef int _need_single(Path p, int operand, Py_ssize_t start) except -1:
-    cdef int step = _op(p, operand).inner
-    while step != 0:
-        if not _is_single(_op(p, step)):
-            p.at = start
-            _invalid(p, "a compared path may have only names and indexes")
-        step = _op(p, step).next
-    return 0
-
-
 cdef int _comparison(Path p) except -1:
-    cdef Py_ssize_t start = p.at
-    cdef int left = _operand(p), byte = _skip_blanks(p), right, outcomes, op
+    cdef int left = _operand(p), byte = _skip_blanks(p), right, outcomes = EQUAL, op
     if _accept(p, c'<') or _accept(p, c'>'):
         outcomes = (LESS if byte == c'<' else GREATER) | (EQUAL if _accept(p, c'=') else 0)
-    elif _accept(p, c'=') or _accept(p, c'!'):
-        outcomes = EQUAL if byte == c'=' else LESS | GREATER
-        if not _accept(p, c'='):
-            p.at -= 1
-            _invalid(p, "expected ==, !=, <, <=, > or >=")
-    elif _op(p, left).inner == 0:
-        return _invalid(p, "expected ==, !=, <, <=, > or >=")
-    else:
+    elif not (_accept(p, c'=') or _accept(p, c'!')):
         return left
-    _need_single(p, left, start)
-    start = p.at
+    elif not _accept(p, c'='):
+        p.at -= 1
+        _invalid(p, "expected ==, !=, <, <=, > or >=")
+
     right = _operand(p)
-    _need_single(p, right, start)
+    _op(p, left).next = right
+    _op(p, left).is_list = not _are_single(p, _op(p, left).inner)
+    _op(p, right).is_list = not _are_single(p, _op(p, right).inner)
+
     op = _add(p, COMPARISON, left)
     _op(p, op).outcomes = outcomes
-    _op(p, left).next = right
-    return op
+    return _add(p, NEGATION, op) if byte == c'!' else op
 
 
 cdef int _condition(Path p) except -1:
@@ -342,12 +325,12 @@ cdef int _order(const uint8_t *left, const uint8_t *right) noexcept:
     return LESS if a < b else GREATER if a > b else EQUAL
 
 
-cdef bint values_equal(const uint8_t *left, const uint8_t *right) except -1:
+cdef bint values_equal(const uint8_t *left, const uint8_t *right, bint typed) except -1:
     cdef int kind = kind_of(left)
     cdef const uint8_t *one = content_of(left).at
     cdef const uint8_t *other = content_of(right).at
     cdef Names names = None
-    if kind != kind_of(right):
+    if kind != kind_of(right) or (typed and kind == NUMBER and is_integer(left) != is_integer(right)):
         return False
     if kind < ARRAY:
         return _order(left, right) == EQUAL
@@ -365,29 +348,61 @@ cdef bint values_equal(const uint8_t *left, const uint8_t *right) except -1:
                 if other == right:
                     return False
             one, other = after(one), after(other)
-        if not values_equal(one, other):
+        if not values_equal(one, other, typed):
             return False
         one, other = after(one), after(other)
     return True
 
 
-# The operand's value; NULL if it has none.
-cdef const uint8_t *_evaluate(Path p, Op *op, int32_t current) except? NULL:
+# The next value of the selection whose frames lie above `base`; NULL at its end.
+cdef const uint8_t *_next_value(Path p, Py_ssize_t base) except? NULL:
+    cdef int32_t at
+    while p.frames.used_bytes > base:
+        if _top(p).op == 0:
+            at = _top(p).value.at
+            p.frames.used_bytes -= sizeof(Frame)
+            return p.document + at
+        _advance(p)
+    return NULL
+
+
+# The operand's first value; NULL if it has none. Of a list, the frames stay for `_next_value`.
+cdef const uint8_t *_first_value(Path p, Op *op, int32_t current) except? NULL:
     cdef Py_ssize_t base = p.frames.used_bytes
+    cdef const uint8_t *value
     if op.kind == LITERAL:
         return p.literals.out.data + op.literal
-    if op.kind == FROM_CURRENT or op.found == UNKNOWN:
-        _push(p, op.inner, Match(current if op.kind == FROM_CURRENT else 0, 0, ABSENT, 0))
-        op.found = ABSENT
-        while p.frames.used_bytes > base:
-            if _top(p).op == 0:
-                op.found = _top(p).value.at
-                p.frames.used_bytes = base
-            else:
-                _advance(p)
-    if op.found == ABSENT:
-        return NULL
-    return p.document + op.found
+    if op.kind == FROM_ROOT and op.found != UNKNOWN:
+        return NULL if op.found == ABSENT else p.document + op.found
+
+    _push(p, op.inner, Match(current if op.kind == FROM_CURRENT else 0, 0, ABSENT, 0))
+    value = _next_value(p, base)
+    if not op.is_list:
+        p.frames.used_bytes = base
+        op.found = ABSENT if value == NULL else <int32_t> (value - p.document)
+    return value
+
+
+cdef bint _pair_holds(Path p, Op *op, const uint8_t *left, const uint8_t *right) except -1:
+    if kind_of(left) != kind_of(right):
+        return False
+    _spend(p, FRAME_WORK + (after(left) - left + (after(right) - right)) // 8)
+    if kind_of(left) < ARRAY:
+        return _order(left, right) & op.outcomes != 0
+    return op.outcomes == EQUAL and values_equal(left, right, False)  # containers have no order
+
+
+# Whether the comparison holds for any pair of its operands' values. `left`: the first of the pair; NULL to try each.
+cdef bint _compares(Path p, Op *op, int32_t current, const uint8_t *left) except -1:
+    cdef Py_ssize_t base = p.frames.used_bytes
+    cdef Op *operand = _op(p, op.inner if left == NULL else _op(p, op.inner).next)
+    cdef const uint8_t *value = _first_value(p, operand, current)
+    while value != NULL:
+        if _compares(p, op, current, value) if left == NULL else _pair_holds(p, op, left, value):
+            p.frames.used_bytes = base
+            return True
+        value = _next_value(p, base)
+    return False
 
 
 cdef bint _holds(Path p, Op *op, int32_t current) except -1:
@@ -401,16 +416,7 @@ cdef bint _holds(Path p, Op *op, int32_t current) except -1:
                 return op.kind == ANY_OF
             operand = _op(p, operand.next)
         return op.kind == ALL_OF
-    if op.kind != COMPARISON:
-        return _evaluate(p, op, current) != NULL
-    cdef const uint8_t *left = _evaluate(p, operand, current)
-    cdef const uint8_t *right = _evaluate(p, _op(p, operand.next), current)
-    if left == NULL or right == NULL or kind_of(left) != kind_of(right):
-        return False
-    _spend(p, FRAME_WORK + (after(left) - left + (after(right) - right)) // 8)
-    if kind_of(left) < ARRAY:
-        return _order(left, right) & op.outcomes != 0
-    return op.outcomes & EQUAL != 0 if values_equal(left, right) else op.outcomes == LESS | GREATER
+    return _compares(p, op, current, NULL) if op.kind == COMPARISON else _first_value(p, op, current) != NULL
 
 
 # --- selecting -------------------------------------------------------------------------------------------
@@ -447,12 +453,6 @@ cdef inline int _finish(Path p, Op *op) noexcept:
         _top(p).op = op.other
         _top(p).at = 0
     return 0
-
-
-cdef int _miss(Path p, Op *op, const char *error) noexcept:
-    if op.definite:
-        p.miss = error
-    return _finish(p, op)
 
 
 # Takes the frame's next item.
@@ -493,12 +493,10 @@ cdef inline int _find_member(Path p, Frame *frame, Op *op) except -1:
         return 0
     if at < end:
         item = _take(p, frame, OBJECT)
-    elif p.purpose != UPSERT or op.other != 0:
-        return _finish(p, op)
-    elif frame.op == p.last and p.descents == 0:
+    elif p.purpose == UPSERT and frame.op == p.last and op.other == 0 and p.descents == 0:
         item = Match(ABSENT, frame.end, frame.value.at, frame.value.depth + 1)
     else:
-        return _miss(p, op, "NONEXISTENT JSON path does not exist")
+        return _finish(p, op)
     _finish(p, op)
     return _push(p, op.next, item)
 
@@ -513,8 +511,8 @@ cdef inline int _bound(int index, int omitted, int count, int lowest) noexcept:
 cdef void _start_slice(Frame *frame, Op *op, int count) noexcept:
     cdef int start
     if op.kind == INDEX:
-        frame.gap = op.start + count if op.start < 0 else op.start
-        frame.left = 0 <= frame.gap < count
+        frame.gap = _bound(op.start, 0, count, 0)  # as in RedisJSON, an index before the start means the first element
+        frame.left = frame.gap < count
     elif op.stride > 0:
         frame.gap = _bound(op.start, 0, count, 0)
         frame.left = (max(_bound(op.stop, count, count, 0) - frame.gap, 0) + op.stride - 1) // op.stride
@@ -551,27 +549,12 @@ cdef int _find_elements(Path p, Frame *frame, Op *op) except -1:
         walk.at = <int32_t> (skip(p.document + walk.at, -op.stride - 1) - p.document)
 
 
-# Whether a filter that has replaced a wildcard selects wrongly from the top frame's value, which is no array.
-cdef bint _misses_wildcard(Path p, Op *op, int kind) except -1:
-    cdef Frame walk = _top(p)[0]
-    cdef Frame *outer
-    if (op - 1).kind == DESCENT:  # it visits the members too, so only the value at which it starts is selected wrongly
-        outer = _top(p) - 1
-        if <uint8_t *> outer > p.frames.data and (outer - 1).op == outer.op and (outer - 1).value.at == walk.value.parent:
-            return False
-    elif kind == OBJECT:
-        while walk.at < walk.end:
-            if _holds(p, _op(p, op.inner), _take(p, &walk, OBJECT).at):
-                return True
-    return _holds(p, _op(p, op.inner), walk.value.at)
-
-
 # Does a short piece of the top frame's work.
 cdef int _advance(Path p) except -1:
     cdef Frame *frame = _top(p)
     cdef Op *op = _op(p, frame.op)
     cdef const uint8_t *value = p.document + frame.value.at
-    cdef int kind = kind_of(value)
+    cdef int count, kind = kind_of(value)
     cdef bint fresh = frame.at == 0
     cdef Match item
     _spend(p, FRAME_WORK)
@@ -579,30 +562,21 @@ cdef int _advance(Path p) except -1:
         frame.at = <int32_t> (content_of(value).at - p.document)
         frame.end = <int32_t> (after(value) - p.document)
     if op.kind == MEMBER:
-        if kind == OBJECT:
-            return _find_member(p, frame, op)
-        return _miss(p, op, "ERROR Cannot insert a member into a non-object value") if p.purpose >= DELETE else _finish(p, op)
+        return _find_member(p, frame, op) if kind == OBJECT else _finish(p, op)
     if op.kind == INDEX or op.kind == SLICE:
         if kind != ARRAY:
-            return _miss(p, op, "WRONGTYPE JSON element is not an array")
+            return _finish(p, op)
         if fresh:
-            _start_slice(frame, op, <int> count_of(value))
-            if frame.left == 0 and _is_single(op):
-                return _miss(p, op, "OUTOFBOUNDARIES Array index is out of bounds")
+            count = <int> count_of(value)
+            p.is_portable &= op.start >= -count
+            _start_slice(frame, op, count)
         return _find_elements(p, frame, op)
-    if op.kind == FILTER and kind != ARRAY:  # on a non-array, the filter tests the value itself
-        item = frame.value
-        if op.after_wildcard and p.purpose != READ and not p.replicated and _misses_wildcard(p, op, kind):
-            _refuse("SYNTAXERR Invalid JSON path: a wildcard before a filter needs an array. For an object's members, use [*,*][?(...)]")
-        _finish(p, op)
-    elif kind < ARRAY and op.kind == WILDCARD:
-        return _miss(p, op, "SYNTAXERR Invalid JSON path") if p.legacy else _miss(p, op, "ERR Invalid use of wildcard")
-    elif kind >= ARRAY and op.kind == DESCENT and fresh:
+    if kind >= ARRAY and op.kind == DESCENT and fresh:
         return _push(p, op.next, frame.value)
-    elif kind < ARRAY or frame.at == frame.end:
+    if kind < ARRAY or frame.at == frame.end:
         return _finish(p, op)
-    else:
-        item = _take(p, frame, kind)
+
+    item = _take(p, frame, kind)
     if op.kind == DESCENT:
         return _push(p, frame.op, item) if p.document[item.at] >= TAG_ARRAY else 0
     return _push(p, op.next, item) if op.kind == WILDCARD or _holds(p, _op(p, op.inner), item.at) else 0
@@ -642,11 +616,16 @@ cdef class Path:
         self.text = text
         self.at = self.ops.used_bytes = self.literals.out.used_bytes = self.nesting = self.descents = 0
         self.may_repeat = False
-        self.legacy = not _accept(self, c'$')
+        self.legacy = not is_jsonpath(text)
+        cdef bint is_dollar_name = _peek(self) == c'$' and self.legacy
+        self.at = not self.legacy
         if text.len_bytes == 1:
             _accept(self, c'.')
         _add(self, END, 0)
         self.first = _steps(self, True)
+        self.is_static = _are_single(self, self.first)
+        self.is_portable = self.is_static and not is_dollar_name
+        self.ends_with_index = _op(self, self.last).kind == INDEX
         if self.descents > DESCENTS_MAX:
             _refuse("LIMIT Total number of recursive descent tokens in the query string exceeds the limit")
         return 0
@@ -661,9 +640,8 @@ cdef class Path:
         self.purpose = purpose
         self.count = self.frames.used_bytes = self.matches.used_bytes = 0
         self.work_left = WORK_MIN + WORK_PER_BYTE * <int64_t> len_bytes
-        self.miss = NULL
         _forget_seen(self)
-        if self.descents > 1 or (self.may_repeat and (self.descents > 0 or purpose != READ)):
+        if purpose != READ and (self.descents > 1 or self.may_repeat):
             count_peak(self.memory, &self.counted_bytes, len_bytes // 8)
             self.seen = <uint8_t *> calloc(<size_t> len_bytes // 8 + 1, 1)
             if self.seen == NULL:

@@ -12,9 +12,7 @@ from node.engine.memory.span cimport Span, span_of
 from node.engine.memory.value cimport Value
 from node.engine.requests.session cimport Session
 
-# Error texts.
-cdef const char *NO_PATH
-cdef const char *SYNTAX
+cdef const char *NO_PATH  # an error text
 
 
 @cython.final

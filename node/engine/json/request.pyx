@@ -8,7 +8,7 @@ from libc.string cimport memcpy
 
 from node.engine.json.stored cimport block_of, document_of
 from node.engine.json.layout cimport DEPTH_MAX, DOCUMENT_BYTES_MAX, STRING, content_of, kind_of
-from node.engine.json.paths cimport READ, Match, match_at
+from node.engine.json.paths cimport READ, Match, is_jsonpath, match_at
 from node.engine.memory.buf cimport Buf, buf_reserve
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, checkpoint, checkpoint_draft
 from node.engine.memory.span cimport span_bytes, span_is
@@ -25,8 +25,7 @@ cdef enum:
     STEP_COPY_BYTES = 262144
     QUICK_BYTES_MAX = 131072  # FieldReader uses steps if the document's size times the number of paths exceeds this
 
-NO_PATH = "NONEXISTENT JSON path does not exist"
-SYNTAX = "SYNTAXERR Command syntax error"
+NO_PATH = "ERR Path does not exist"
 cdef str PARSED_NOTE = "json"  # in Session.notes: the Request that has parsed the value of the running JSON.SET
 
 
@@ -81,11 +80,11 @@ cdef int begin_get(Request r, const Span *words, Py_ssize_t count) except -1:
         if option != NULL:
             words += 1
             if words == end:
-                refuse(SYNTAX)
+                refuse("ERR wrong number of arguments for 'json.get' command")
             option[0] = words[0]
         elif not span_is(words[0], "NOESCAPE"):  # NOESCAPE is ignored: only the escapes that JSON requires are ever written
             r.path_count += 1
-            r.as_arrays |= words.len_bytes > 0 and words.at[0] == c'$'
+            r.as_arrays |= is_jsonpath(words[0])
         words += 1
     return r.printer.open(c'{') if r.path_count > 1 else 0
 
@@ -132,9 +131,9 @@ cdef bint get_some(Request r) except -1:
             r.selecting = r.path.step(&budget)
         else:
             if r.as_arrays:
-                r.printer.close(c']', r.printed == 0 and r.path_count == 1)
+                r.printer.close(c']', r.printed == 0)
             elif r.printed == 0:
-                refuse(NO_PATH if r.path.miss == NULL else r.path.miss)
+                refuse(NO_PATH)
             r.printed = -1
             r.paths_done += 1
             if r.paths_done >= r.path_count:

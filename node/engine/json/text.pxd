@@ -11,6 +11,8 @@ cdef Py_ssize_t open_value(Buf *out, int kind) except -1
 cdef void close_value(Buf *out, Py_ssize_t start, int kind, uint32_t count) noexcept
 # Unless `exact`, the result may be off in its last bit, which is enough for a float32.
 cdef double double_of(const uint8_t *number, bint exact) noexcept
+cdef bint is_integer(const uint8_t *number) noexcept  # it is written as one, and fits in 64 bits, signed or unsigned
+cdef int put_double(Buf *out, double number) except -1  # appends a finite NUMBER in RedisJSON's spelling
 cdef int refuse_size() except -1
 cdef int refuse_depth() except -1
 
@@ -45,6 +47,7 @@ cdef class Parser:
     cdef int depth  # nesting depth of the last text: 0 for a scalar, 1 for []
     cdef int64_t depth_max
     cdef int64_t bytes_max  # the size limit for `out`
+    cdef bint keeps_spelling  # of numbers; otherwise all but the integers become doubles
     cdef Span text  # borrowed
     cdef Py_ssize_t at
     cdef int state

@@ -1,14 +1,17 @@
 """Parses JSON text (RFC 8259) into the stored form, and prints it again.
 
 Both keep their own stack and can stop anywhere, even inside a string, so a large document need not block other clients.
-As in valkey-json, numbers keep their spelling, bytes above 127 pass unchecked, and the last of two equal names wins.
+A number is stored in the spelling that RedisJSON prints. Bytes above 127 pass unchecked, and the last of two equal names wins.
 """
 
 cimport cython
+from cpython.conversion cimport Py_DTSF_ADD_DOT_0, PyOS_double_to_string
+from cpython.mem cimport PyMem_Free
 from libc.math cimport isinf
 from libc.stdint cimport INT64_MAX
-from libc.stdlib cimport calloc, free, strtod
-from libc.string cimport memchr, memcmp, memcpy, memmove, memset
+from libc.stdio cimport snprintf
+from libc.stdlib cimport atoi, calloc, free, strtod
+from libc.string cimport memchr, memcmp, memcpy, memmove, memset, strchr, strlen
 
 from node.engine.json.layout cimport (
     ARRAY, DEPTH_MAX, DOCUMENT_BYTES_MAX, HEAD_BYTES_MAX, NUMBER, NUMBER_BYTES_MAX, OBJECT, STRING, TAG_FALSE, TAG_NULL, TAG_TRUE,
@@ -20,7 +23,7 @@ from node.engine.memory.characters cimport (
 )
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.hashing cimport HashKey, hash_key_of, hash_span
-from node.engine.memory.span cimport span_equal, span_of
+from node.engine.memory.span cimport span_equal, span_of, span_to_int64
 
 from os import urandom
 
@@ -28,6 +31,7 @@ from node.engine.requests.reply import CommandError
 
 cdef enum:
     LINEAR_NAMES_MAX = 64  # a larger object gets a hash set to find duplicates
+    EXACT_DIGITS_MAX = 15  # a double gives back every decimal number with so many digits
 
 # What the parser expects next. FIRST_ also allows the closing bracket.
 cdef enum:
@@ -35,7 +39,7 @@ cdef enum:
 
 cdef const char *ESCAPE_LETTERS = b'"\\bfnrt/'
 cdef const char *ESCAPED_BYTES = b'"\\\b\f\n\r\t/'
-cdef const char *HEX_DIGITS = b"0123456789ABCDEF"
+cdef const char *HEX_DIGITS = b"0123456789abcdef"
 cdef double[23] POWERS_OF_TEN = [
     1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20, 1e21, 1e22
 ]
@@ -48,7 +52,7 @@ cdef int refuse_size() except -1:
 
 
 cdef int refuse_depth() except -1:
-    raise CommandError(b"LIMIT Document path nesting limit is exceeded")
+    raise CommandError(b"ERR recursion limit exceeded")
 
 
 cdef inline int _put_byte(Buf *out, uint8_t byte) except -1:
@@ -97,6 +101,39 @@ cdef double double_of(const uint8_t *number, bint exact) noexcept:
             digits = digits * 10 + (text.at[at] - c'0')
     # Below 2**53 both operands are exact, so the quotient is rounded correctly.
     return (-<double> digits if negative else <double> digits) / POWERS_OF_TEN[places]
+
+
+cdef bint is_integer(const uint8_t *number) noexcept:
+    cdef Span text = content_of(number)
+    cdef int64_t ignored
+    cdef Py_ssize_t at
+    if span_to_int64(text, &ignored):
+        return True
+
+    for at in range(text.len_bytes):
+        if not c'0' <= text.at[at] <= c'9':
+            return False
+    return text.len_bytes < 20 or (text.len_bytes == 20 and memcmp(text.at, b"18446744073709551615", 20) <= 0)
+
+
+# The spelling is Python's, except that an exponent has no plus and no padding, and that 1e-5 is still written out.
+cdef int put_double(Buf *out, double number) except -1:
+    cdef char *shortest = PyOS_double_to_string(number, c'r', 0, Py_DTSF_ADD_DOT_0, NULL)
+    cdef char *exponent = strchr(shortest, c'e')
+    cdef char *digits = shortest + (number < 0)
+    cdef char[40] text
+    cdef int power = 0
+    if exponent != NULL:
+        power, exponent[0] = atoi(exponent + 1), 0
+
+    if power == -5:
+        snprintf(text, sizeof(text), "%.*s0.0000%c%s", <int> (number < 0), shortest, digits[0], digits + 1 + (digits[1] == c'.'))
+    elif power != 0:
+        snprintf(text, sizeof(text), "%s%c%d", shortest, c'e', power)
+    else:
+        memcpy(text, shortest, strlen(shortest) + 1)
+    PyMem_Free(shortest)
+    return put_scalar(out, NUMBER, span_of(text, <Py_ssize_t> strlen(text)))
 
 
 # The first quote, backslash or control character, or `end`.
@@ -169,7 +206,13 @@ cdef Names names_of(const uint8_t *value):
 # --- parsing ---------------------------------------------------------------------------------------------
 
 cdef int _invalid(Parser p, const char *reason) except -1:
-    raise CommandError(b"SYNTAXERR Failed to parse JSON string due to syntax error at offset %d: %b" % (p.at, reason))
+    cdef Py_ssize_t at, line = 1, column = 0
+    for at in range(min(p.at + 1, p.text.len_bytes)):
+        checkpoint(1)
+        column += 1
+        if p.text.at[at] == c'\n':
+            line, column = line + 1, 0
+    raise CommandError(b"%b at line %d column %d" % (reason, line, column))
 
 
 cdef inline Level *_innermost(Parser p) noexcept:
@@ -192,35 +235,58 @@ cdef inline int _digits(Parser p) except -1:
     while at < end and c'0' <= p.text.at[at] <= c'9':
         at += 1
     if at == p.at:
-        _invalid(p, "expected a digit")
+        _invalid(p, "invalid number")
     p.at = at
     return 0
 
 
+# Whether a number with a point and no exponent is plainly spelled as its double is. That spares most numbers the conversion.
+cdef inline bint _is_shortest(Span text) noexcept:
+    cdef const uint8_t *digits = text.at + (text.at[0] == c'-')
+    cdef const uint8_t *end = text.at + text.len_bytes
+    if end - digits > EXACT_DIGITS_MAX + 1 or ((end - 1)[0] == c'0' and (end - 2)[0] != c'.'):
+        return False
+    return end - digits < 7 or memcmp(digits, b"0.00000", 7) != 0
+
+
 cdef int _number(Parser p) except -1:
     cdef Py_ssize_t start = p.at, stored = p.out.used_bytes
-    cdef bint may_overflow = False
+    cdef bint has_point, has_exponent
     _accept(p, c'-')
     if not _accept(p, c'0'):
         _digits(p)
-    if _accept(p, c'.'):
+    has_point = _accept(p, c'.')
+    if has_point:
         _digits(p)
-    if _accept(p, c'e') or _accept(p, c'E'):
-        may_overflow = _accept(p, c'+') or not _accept(p, c'-')
+    has_exponent = _accept(p, c'e') or _accept(p, c'E')
+    if has_exponent:
+        if not _accept(p, c'+'):
+            _accept(p, c'-')
         _digits(p)
-    if p.at - start > NUMBER_BYTES_MAX:
+
+    cdef Span text = span_of(p.text.at + start, p.at - start)
+    if text.len_bytes > NUMBER_BYTES_MAX:
         p.at = start
-        _invalid(p, "the number is too long")
-    put_scalar(&p.out, NUMBER, span_of(p.text.at + start, p.at - start))
-    if (may_overflow or p.at - start > 300) and isinf(double_of(p.out.data + stored, True)):
-        p.at = start
-        _invalid(p, "the number is too large")
-    return 0
+        _invalid(p, "number too long")
+    put_scalar(&p.out, NUMBER, text)
+    if not has_exponent and (_is_shortest(text) if has_point else is_integer(p.out.data + stored)):
+        return 0
+    if p.keeps_spelling and not has_exponent and text.len_bytes < 300:
+        return 0
+
+    cdef double number = double_of(p.out.data + stored, True)
+    if isinf(number):
+        p.at -= 1
+        _invalid(p, "number out of range")
+    if p.keeps_spelling:
+        return 0
+    p.out.used_bytes = stored
+    return put_double(&p.out, number)
 
 
 cdef int _keyword(Parser p, const char *word, int len_bytes, uint8_t tag) except -1:
     if p.text.len_bytes - p.at < len_bytes or memcmp(p.text.at + p.at, word, len_bytes) != 0:
-        _invalid(p, "expected a value")
+        _invalid(p, "expected value")
     p.at += len_bytes
     return _put_byte(&p.out, tag)
 
@@ -230,7 +296,7 @@ cdef int _code_unit(Parser p) except -1:
     for _ in range(4):
         digit = hex_value(_peek(p))
         if digit < 0:
-            _invalid(p, "expected a hexadecimal digit")
+            _invalid(p, "invalid escape")
         unit = unit * 16 + digit
         p.at += 1
     return unit
@@ -246,7 +312,7 @@ cdef int _escape(Parser p) except -1:
         p.at += 1
         return _put_byte(&p.out, ESCAPED_BYTES[letter - ESCAPE_LETTERS])
     if not _accept(p, c'u'):
-        _invalid(p, "unknown escape")
+        _invalid(p, "invalid escape")
     point = _code_unit(p)
     if is_high_surrogate(point) or is_low_surrogate(point):
         if is_high_surrogate(point) and _accept(p, c'\\') and _accept(p, c'u'):
@@ -367,13 +433,15 @@ cdef int _value(Parser p, uint8_t byte) except -1:
 
 cdef int _separator(Parser p) except -1:
     if p.levels.used_bytes == 0:
-        _invalid(p, "text after the value")
+        _invalid(p, "trailing characters")
     cdef bint in_array = _innermost(p).kind == ARRAY
     if _accept(p, c','):
         p.state = VALUE if in_array else NAME
         return 0
     if not _accept(p, c']' if in_array else c'}'):
-        _invalid(p, "expected a comma or the closing bracket")
+        if in_array:
+            _invalid(p, "expected `,` or `]`")
+        _invalid(p, "expected `,` or `}`")
     return _close(p)
 
 
@@ -408,7 +476,7 @@ cdef class Parser:
                 _separator(self)
             elif self.state == COLON:
                 if not _accept(self, c':'):
-                    _invalid(self, "expected a colon")
+                    _invalid(self, "expected `:`")
                 self.state = VALUE
             elif (self.state == FIRST_VALUE and _accept(self, c']')) or (self.state == FIRST_NAME and _accept(self, c'}')):
                 _close(self)
@@ -418,13 +486,13 @@ cdef class Parser:
                 self.string_start = self.out.used_bytes
                 self.state = REST_OF_NAME
             else:
-                _invalid(self, "expected a name in double quotes")
+                _invalid(self, "key must be a string")
         if self.at < self.text.len_bytes:
             if self.out.used_bytes > self.bytes_max + HEAD_BYTES_MAX * (self.depth + 1):  # open heads may still shrink
                 refuse_size()
             return True
         if self.state != SEPARATOR or self.levels.used_bytes > 0:
-            _invalid(self, "unexpected end")
+            _invalid(self, "EOF while parsing a value")
         if self.out.used_bytes > self.bytes_max:
             refuse_size()
         return False

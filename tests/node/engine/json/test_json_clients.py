@@ -52,8 +52,8 @@ def test_large_documents_keep_the_order_of_a_pipeline(client: Any) -> None:
     pipeline.execute_command("JSON.GET", "doc", "..none")
     stored, cut, whole, nested, part, missing = pipeline.execute(raise_on_error=False)
     assert [stored, whole == LARGE, nested, part == LARGE] == ["OK", True, "OK", True]
-    assert "unexpected end" in str(cut)
-    assert "NONEXISTENT" in str(missing)
+    assert "EOF while parsing" in str(cut)
+    assert "Path does not exist" in str(missing)
 
 
 def test_a_long_read_shows_one_moment_while_another_client_writes(client: Any) -> None:

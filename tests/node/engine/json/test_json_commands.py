@@ -17,8 +17,7 @@ from tests.support.oracle import Ours
 from tests.support.protocol import request
 
 DOCUMENT = '{"n":1,"x":2.50,"s":"é","t":true,"a":[1,{"p":1,"q":[2]},3.0],"o":{"n":9,"a":[],"it\'s":null}}'
-PARSE = "SYNTAXERR Failed to parse JSON string due to syntax error at offset "
-TOO_DEEP = "-LIMIT Document path nesting limit is exceeded"
+TOO_DEEP = "-ERR recursion limit exceeded"
 TOO_LARGE = "-LIMIT Document size limit is exceeded"
 
 
@@ -29,51 +28,60 @@ def ask(ours: Ours, line: str) -> str:
 
 
 REPLIES = r"""
-GET k x => 2.50
+GET k x => 2.5
 GET k .n .o.n => {".n":1,".o.n":9}
 GET k n NOESCAPE $.z => {"n":[1],"$.z":[]}
 GET k INDENT _ NEWLINE / SPACE ~ $.a[1] => [/_{/__"p":~1,/__"q":~[/___2/__]/_}/]
-GET k SPACE => -SYNTAXERR Command syntax error
-GET k .z => -NONEXISTENT JSON path does not exist
-GET k .a[3] => -OUTOFBOUNDARIES Array index is out of bounds
+GET k SPACE => -ERR wrong number of arguments for 'json.get' command
+GET k .z; GET k .a[3]; GET k .a[-9] => -ERR Path does not exist; -ERR Path does not exist; 1
 GET k $.o['it\'s',"\u006e"] => [null,9]
-GET k $.a[*][?(@>=$.x&&!(@==4))] => [3.0]
-GET k $.a[?(@.q[?(@==2)])].p => [1]
-GET k $[?(@.s>'e')].n => [1]
-GET k $.o.*[?(@.n)].n => [9]
+GET k $.a[?(@>=$.x&&!(@==4))]; GET k $.a[*][?(@==1)] => [3.0]; [1]
+GET k $.a[?(@.q[?(@==2)])].p; GET k $.a[?(@.q[*]==2)].p => [1]; [1]
+GET k $[?(@.s>'e')].n; GET k $[?(@.n==9)].n => []; [9]
+GET k $.o[?(@!=null)]; GET k $.o[?(@.z!=1)]; GET k $.o[?(@>=@)] => [9,[]]; [9,[],null]; [9,null]
 GET k $.a[1].. => [{"p":1,"q":[2]},[2]]
-SET k $['\d'] 9223372036854775808; TYPE k ["\\d"] => +OK; +number
+GET k $..[0,0] => [1,1,2,2]
+SET k $['\d'] 9223372036854775808; TYPE k ["\\d"] => +OK; integer
+SET k $ref 1; GET k $['$ref'] => +OK; [1]
+SET k n [1E2,-0,1e+21,0.0000010,12e-6,"\u001F"]; GET k n => +OK; [100.0,-0.0,1e21,1e-6,0.000012,"\u001f"]
 GET none => $-1
-GET string => -WRONGTYPE Not a JSON document key
-MGET k none $..n => *2 [1,9] $-1
+GET string => -Existing key has wrong Redis type
+MGET k none string $..n => *3 [1,9] $-1 $-1
 MGET k .z => *1 $-1
-SET k $.*.z 7; GET k $..z => +OK; [7]
+SET k $.*.z 7; SET k $.*.p 7 XX; SET k $.a[3] 7 => -Err wrong static path; $-1; -ERR array index out of range
+SET k $.a[?(@.p==1)].p 2 XX; SET k $.a[?(@.p==1)].p 3 XX => +OK; $-1
 SET k .n 2 NX; SET k .z 2 XX; SET k .z 2 NX; GET k z => $-1; $-1; +OK; 2
-SET k $.y.z 1 => -NONEXISTENT JSON path does not exist
-SET none .a 1 => -SYNTAXERR A new Valkey key's path must be root
+SET k $.y.z 1; SET k $.n.z 1; MERGE k $.y.z 1 => $-1; $-1; $-1
+SET none .a 1; SET none .a 1 XX => -ERR new objects must be created at the root; $-1
 MSET new $ {} new .a 1; GET new => +OK; {"a":1}
-MSET k .n 5 k .y.z 1; GET k n => -NONEXISTENT JSON path does not exist; 1
-MERGE new $ {"a":null,"b":1}; MERGE new $.c {"d":null}; GET new => +OK; +OK; {"b":1,"c":{}}
+MSET k .n 5 k .y.z 1; MSET k .n 6 k .a[3] 1; GET k n => +OK; -ERR array index out of range; 5
+MERGE new $ {"a":null}; MERGE new $.c {"d":null}; GET new => +OK; +OK; {"a":null,"c":{"d":null}}
+MERGE k $.o {"n":null}; MERGE k $.o.a null; GET k o => +OK; +OK; {"a":null,"it's":null}
 DEL k $..n; FORGET k; DEL k => :2; :1; :0
-DEL k $[?(@.n)]; TOGGLE k $[0] => :0; *0
-CLEAR k $.o.* => :1
-TYPE k $.* => *6 +integer +number +string +boolean +array +object
+DEL k $..*; GET k => :6; $-1
+DEL k $[?(@.z)]; TOGGLE k $[0] => :0; *0
+CLEAR k $.*; GET k $.* => :4; [0,0,"é",true,[],{}]
+TYPE k $.* => *6 integer number string boolean array object
 NUMINCRBY k $.a[*] 0.5; NUMMULTBY k ..n 2 => [1.5,null,3.5]; 18
 NUMINCRBY k n 9007199254740992 => 9007199254740993
-NUMINCRBY k n 9223372036854775807 => 9.223372036854776e+18
+NUMINCRBY k n 9223372036854775807 => -ERR numeric overflow
+NUMMULTBY k x 2; NUMINCRBY k n 1.0; TYPE k n => 5.0; 2.0; number
 SET k n 19.99; NUMINCRBY k n 0; NUMMULTBY k n 2; GET k n => +OK; 19.99; 39.98; 39.98
-SET k n 0.1; NUMINCRBY k n 0.2; NUMINCRBY k n 1e16 => +OK; 0.30000000000000004; 10000000000000000
-NUMMULTBY k $..n 1e308; GET k n => -OVERFLOW Multiplication would overflow; 1
-NUMINCRBY k s 1 => -WRONGTYPE JSON element is not a number
+SET k n 0.1; NUMINCRBY k n 0.2; NUMINCRBY k n 1e16 => +OK; 0.30000000000000004; 1e16
+NUMMULTBY k $..n 1e308; GET k n => -ERR result is not a number; 1
+NUMINCRBY k s 1 => -ERR Path does not exist or does not contains a number
 TOGGLE k t; TOGGLE k $['t','n'] => false; *2 :1 $-1
-STRAPPEND k s "ab"; STRLEN k $.s; STRAPPEND k s 1 => :4; *1 :4; -WRONGTYPE Value is not a string
-ARRAPPEND k ..a 1 2; ARRLEN k $..a => :5; *2 :5 :2
-ARRINSERT k $..a 2 0; ARRLEN k a => -OUTOFBOUNDARIES Array index is out of bounds; :3
+STRAPPEND k s "ab"; STRLEN k $.s => :4; *1 :4
+STRAPPEND k s 1 => -WRONGTYPE wrong type of path value - expected string
+STRLEN none; ARRLEN none $ => $-1; -ERR could not perform this operation on a key that doesn't exist
+ARRAPPEND k ..a 1 2; ARRLEN k $..a; ARRLEN k ..a => :2; *2 :5 :2; :5
+ARRINSERT k $..a 2 0; ARRLEN k a => -ERR index out of bounds; :3
 ARRPOP k $..a => *2 3.0 $-1
-ARRTRIM k a 0 -1; ARRTRIM k a -1 -1; GET k a => :3; :1; [3.0]
-ARRINDEX k a 3; ARRINDEX k a {"q":[2],"p":1}; ARRINDEX k a 1 1 => :2; :1; :-1
-OBJKEYS k $.a[:2]; OBJLEN k => *2 *0 *2 p q; :6
-RESP k a[1] => *3 +{ *2 p :1 *2 q *2 +[ :2
+ARRTRIM k a 0 -1; ARRTRIM k a -1 9; GET k a => :3; :1; [3.0]
+ARRINDEX k a 3; ARRINDEX k a 3.0; ARRINDEX k a 3.0 0 -1; ARRINDEX k a 1 -2 => :-1; :2; :-1; :-1
+ARRINDEX k a {"q":[2],"p":1}; ARRINDEX k a 1 1 => :1; :-1
+OBJKEYS k $.a[:2]; OBJLEN k; OBJLEN k z => *2 $-1 *2 p q; :6; $-1
+RESP k a[1] => *5 +{ p :1 q *2 +[ :2
 DEBUG DEPTH k; DEBUG FIELDS k a; DEBUG MEMORY k $.s => :4; :6; *1 :3
 """
 
@@ -86,21 +94,21 @@ def test_replies(ours: Ours) -> None:
         assert "; ".join(ask(ours, f"JSON.{each}") for each in commands.split("; ")) == expected, commands
 
 
-def test_invalid_text_is_refused_with_its_offset(ours: Ours) -> None:
-    for text, reason in {
-        "": "0: unexpected end",
-        "[1,]": "3: expected a value",
-        "[01]": "2: expected a comma or the closing bracket",
-        "{a:1}": "1: expected a name in double quotes",
-        "NaN": "0: expected a value",
-        "[1e999]": "1: the number is too large",
-        "1" * 2000: "0: the number is too long",
-        r'"a\ud800b"': "2: lone surrogate",
-        r'"\udc00"': "1: lone surrogate",
-        '"\n"': "1: control character in a string",
-        "{}\0": "2: text after the value",
+def test_invalid_text_is_refused_with_its_place(ours: Ours) -> None:
+    for text, (reason, line, column) in {
+        "": ("EOF while parsing a value", 1, 0),
+        "[1,\n]": ("expected value", 2, 1),
+        "[01]": ("expected `,` or `]`", 1, 3),
+        "{a:1}": ("key must be a string", 1, 2),
+        "NaN": ("expected value", 1, 1),
+        "[1e999]": ("number out of range", 1, 6),
+        "1" * 2000: ("number too long", 1, 1),
+        r'"a\ud800b"': ("lone surrogate", 1, 3),
+        r'"\udc00"': ("lone surrogate", 1, 2),
+        '"\t"': ("control character in a string", 1, 2),
+        "{}\0": ("trailing characters", 1, 3),
     }.items():
-        assert ask(ours, f"JSON.SET k $ {text}") == f"-{PARSE}{reason}"
+        assert ask(ours, f"JSON.SET k $ {text}") == f"-{reason} at line {line} column {column}"
     assert ask(ours, "EXISTS k") == ":0"
 
 
@@ -117,7 +125,7 @@ def test_an_invalid_path_is_refused_with_its_offset(ours: Ours) -> None:
         "$[?(@.a^]",
     ):
         reply = ask(ours, f"JSON.DEL k {marked.replace('^', '')}")
-        assert reply.startswith(f"-SYNTAXERR Invalid JSON path at offset {marked.index('^')}: "), marked
+        assert reply.startswith(f"-Error occurred at position {marked.index('^')}, "), marked
 
 
 def test_the_last_duplicate_wins_in_objects_of_any_size(ours: Ours) -> None:
@@ -141,7 +149,7 @@ def test_limits_bind_clients_but_not_replicas(ours: Ours) -> None:
     assert ask(ours, f'JSON.ARRAPPEND k ..* "{"x" * 20}"') == TOO_LARGE
     assert ask(ours, f'JSON.SET k $ "{"x" * 20000}"') == TOO_LARGE
     assert ask(ours, "JSON.GET k") == deep
-    assert ask(ours, "JSON.ARRAPPEND k ..* 1") == ":2"
+    assert ask(ours, "JSON.ARRAPPEND k ..* 1") == ":1"
     link.feed(ours.engine.effects.read(link.applied_offset, 1 << 20))
     assert ask(replica, "JSON.GET k") == ask(ours, "JSON.GET k")
 
@@ -220,7 +228,7 @@ def test_documents_larger_than_the_replication_window_can_move(ours: Ours) -> No
     target, more = Ours(), True
     writer = SlotWriter(ours.engine.keyspace, range(16384), limit_bytes=50_000)
     for key in "abc":  # a write queues the document, so that each directly follows the previous one
-        ask(ours, f"JSON.CLEAR {key}")
+        ask(ours, f'JSON.STRAPPEND {key} "x"')
     while more:
         more = writer.step(25_000)
         target.feed(writer.take())
@@ -246,7 +254,7 @@ def test_an_mset_that_does_not_fit_changes_nothing(ours: Ours) -> None:
     assert ask(ours, f'JSON.MSET small $ 1 large $[*] "{"x" * 10_000}"') == "+OK"
 
 
-@pytest.mark.parametrize("line", ["MERGE new $ {%s}", 'MERGE k $ {"z":1}', 'SET new $ {%s,"0":1}'])
+@pytest.mark.parametrize("line", ['MERGE k $ {"0":{%s}}', 'MERGE k $ {"z":1}', 'SET new $ {%s,"0":1}'])
 def test_work_on_the_members_of_an_object_can_halt(ours: Ours, line: str) -> None:
     members = ",".join(f'"{number}":0' for number in range(200))
     ask(ours, f"JSON.SET k $ {{{members}}}")
@@ -263,43 +271,49 @@ def test_an_mset_needs_no_room_for_the_small_documents_that_it_replaces(ours: Ou
     assert ask(ours, "JSON.MGET k0 k399 [0]") == "*2 1 1"
 
 
-USERS = '{"u":{"a":{"keep":1},"b":{"old":1}},"list":[{"keep":1},{"old":1}],"n":1}'
+def stream_of(ours: Ours, line: str) -> bytes:
+    ours.engine.effects.activate()
+    ask(ours, "SET first 1")  # so that SELECT is out of the way
+    offset = ours.engine.effects.offset
+    assert not ask(ours, line).startswith("-")
+    return ours.engine.effects.read(offset, 1 << 20)
+
+
+def requests(lines: str) -> bytes:
+    return b"".join(request(line.encode().split()) for line in lines.split("; "))
+
+
+@pytest.mark.parametrize("line", ["JSON.SET k $ [2]", "JSON.MSET k . [2]"])
+def test_a_write_at_the_root_keeps_the_expiry_and_tells_replicas(ours: Ours, line: str) -> None:
+    ask(ours, "JSON.SET k $ [1]")
+    ask(ours, "PEXPIREAT k 4000000000000")
+    expected = "MULTI; JSON.SET k $ [2]; PEXPIREAT k 4000000000000; EXEC"
+    assert stream_of(ours, line) == requests(expected)
+    assert ask(ours, "PEXPIRETIME k") == ":4000000000000"
 
 
 @pytest.mark.parametrize(
-    "path",
+    ("line", "effects"),
     [
-        "$.u.*[?(!@.keep)]",
-        "$.u[*][?(!@.keep)]",
-        ".u.*.[?(!@.keep)]",
-        "$.u.*[?(@.old)]",
-        "$['list','u'].*[?(!@.keep)]",
-        "$.u..*[?(!@.keep)]",
-        "$.n.*[?(@>0)]",
-        "$.u[?(!@.*[?(@.keep)])]",
+        ("JSON.SET k .o.z 1", "JSON.SET k .o.z 1"),
+        ("JSON.ARRAPPEND k $[?(@.n==9)].a 1", 'JSON.ARRAPPEND k $["o"]["a"] 1'),
+        ("JSON.DEL k $.a[-9]", 'JSON.DEL k $["a"][0]'),
+        ("JSON.DEL k $.o[?(@!=null)]", 'JSON.SET k $["o"] {"it\'s":null}'),
+        ("JSON.DEL k $.*", "DEL k"),
+        ("JSON.NUMMULTBY k x 2", 'JSON.SET k $["x"] 5.0'),
+        ("JSON.MERGE k x null", 'JSON.SET k $["x"] null'),
+        ("JSON.CLEAR k $.a[1].*", 'JSON.SET k $["a"][1] {"p":0,"q":[]}'),
     ],
 )
-def test_a_write_is_refused_if_a_filter_would_test_the_parent_of_its_wildcard(ours: Ours, path: str) -> None:
-    ask(ours, f"JSON.SET k $ {USERS}")
-    for line in ("DEL k %s", "CLEAR k %s", "TOGGLE k %s", "SET k %s 0", "MSET k %s 0", "MERGE k %s null"):
-        assert ask(ours, "JSON." + line % path).startswith("-SYNTAXERR Invalid JSON path: "), line
-    assert ask(ours, f"JSON.GET k {path}.n $.n").endswith('"$.n":[1]}')
-    assert ask(ours, "JSON.GET k") == USERS
+def test_replicas_get_a_form_that_both_modules_read_alike(ours: Ours, line: str, effects: str) -> None:
+    ask(ours, f"JSON.SET k $ {DOCUMENT}")
+    assert stream_of(ours, line) == requests(effects)
 
 
-@pytest.mark.parametrize(
-    ("path", "count"),
-    [("$.list.*[?(!@.keep)]", 1), ("$..*[?(@.old)]", 2), ("$.u.*[?(@.z)]", 0), ("$.u[*,*][?(!@.keep)]", 1)],
-)
-def test_a_filter_after_a_wildcard_deletes_the_items_that_pass(ours: Ours, path: str, count: int) -> None:
-    ask(ours, f"JSON.SET k $ {USERS}")
-    assert ask(ours, f"JSON.DEL k {path}") == f":{count}"
-    assert ask(ours, "JSON.GET k $..keep") == "[1,1]"
-
-
-def test_a_replica_ignores_a_wildcard_before_a_filter_as_its_primary_did(ours: Ours) -> None:
-    ask(ours, f"JSON.SET k $ {USERS}")
+def test_a_stream_of_valkey_json_loses_no_key(ours: Ours) -> None:
     link = ours.connect()
     link.start_applying(0)
-    link.feed(request([b"JSON.DEL", b"k", b"$.u.*[?(!@.keep)]"]))
-    assert ask(ours, "JSON.OBJKEYS k") == "*2 list n"
+    link.feed(requests('JSON.SET k $ 1; PEXPIREAT k 4000000000000; JSON.SET k $ {"a":1}; JSON.DEL k a'))
+    link.feed(requests("JSON.SET k o {}; JSON.SET k $.*.a []; JSON.ARRINSERT k o.a -1 1"))
+    assert not link.applied_failure
+    assert (ask(ours, "JSON.GET k"), ask(ours, "TTL k")) == ('{"o":{"a":[1]}}', ":-1")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import json
 import random
+import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -20,6 +21,7 @@ from tests.support.oracle import Ours
 Place = tuple[Any, Any]  # a container, and a name or index in it
 Step = Callable[[Place], list[Place]]
 
+NUMBER = re.compile(rb"\d[\d.]*(e[+-]?\d+)?")
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
     lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
@@ -49,8 +51,10 @@ def test_a_document_is_printed_as_python_prints_it(node: Ours, value: object, es
     node.call(b"JSON.SET", b"k", b"$", json.dumps(value, ensure_ascii=escaped, indent="\t").encode())
     assert text(json.loads(get(node))) == text(value)
     pretty = get(node, b"INDENT", b"  ", b"NEWLINE", b"\n", b"SPACE", b" ")
-    # Python writes the digits of an escape in lower case.
-    assert pretty.lower() == json.dumps(value, indent=2, ensure_ascii=False).encode().lower()
+    # Python pads an exponent, and begins to write one sooner.
+    assert text(json.loads(pretty)) == text(value)
+    expected = json.dumps(value, indent=2, ensure_ascii=False).encode()
+    assert NUMBER.sub(b"0", pretty) == NUMBER.sub(b"0", expected)
 
 
 def at(place: Place) -> Any:
@@ -86,16 +90,15 @@ def random_selector(chance: random.Random) -> tuple[str, Step]:
     cut = [chance.choice((None, -9, -2, -1, 1, 2, 9)) for _ in range(3)]
 
     def passing(place: Place) -> list[Place]:
-        tested = elements(place) if isinstance(at(place), list) else [place]
         return [
             each
-            for each in tested
+            for each in children(place)
             if (is_number(at(each)) and at(each) > index) or (isinstance(at(each), dict) and name in at(each))
         ]
 
     choices: list[tuple[str, Step]] = [
         (repr(name), lambda place: [each for each in children(place) if each[1] == name]),
-        (str(index), lambda place: elements(place)[index : index + 1 or None]),
+        (str(index), lambda place: elements(place)[index:][:1]),
         (":".join(str(each or "") for each in cut), lambda place: elements(place)[slice(*cut)]),
         (f"?(@ > {index} || @[{name!r}])", passing),
         ("*", children),
@@ -114,7 +117,7 @@ def random_path(chance: random.Random, root: Place) -> tuple[str, list[Place]]:
         union = [random_selector(chance) for _ in range(chance.choice((1, 2, 3)))]
         path += f"[{','.join(written for written, _ in union)}]"
         places = [each for place in places for _, step in union for each in step(place)]
-    return path, unique(places) if ".." in path else places
+    return path, places
 
 
 def merged(target: Any, patch: Any) -> Any:
@@ -140,14 +143,14 @@ def write(name: str, places: list[Place], new: Any) -> list[bytes]:  # noqa: C90
         match name, old:
             case "DEL", _:
                 del container[key]
-            case "MERGE", _ if new is None and isinstance(container, dict):
-                del container[key]
             case "MERGE", _:
                 container[key] = merged(old, new)
             case "SET" | "MSET", _:
                 container[key] = copy.deepcopy(new)
-            case "CLEAR", _:
+            case "CLEAR", list() | dict():
                 container[key] = type(old)()
+            case "CLEAR", _ if is_number(old) and old:
+                container[key] = 0
             case "TOGGLE", bool():
                 container[key] = not old
             case "NUMINCRBY", _ if is_number(old):
@@ -188,15 +191,17 @@ def test_a_write_changes_exactly_the_values_that_its_path_selects(node: Ours, na
         root = ([random_value(chance, 3)], 0)
         before = text(at(root))
         path, places = random_path(chance, root)
-        if "[*][?" in path:  # a special form
-            continue
         node.call(b"JSON.SET", b"k", b"$", before)
         assert get(node, path.encode()) == text([at(place) for place in places]), (path, before)
-        may_insert = name in ("SET", "MSET", "MERGE") and path.endswith("']") and ".." not in path
-        if may_insert or (name == "DEL" and any(place is root for place in places)):
+        may_insert = name in ("SET", "MSET", "MERGE") and path.endswith("']") and not places
+        has_empty = name == "ARRINSERT" and any(at(place) == [] for place in places)  # it has no index -1
+        if may_insert or has_empty:
             continue
         arguments = write(name, unique(places), random_value(chance, chance.randrange(3)))
         node.call(f"JSON.{name}".encode(), b"k", path.encode(), *arguments)
+        if name == "DEL" and places and not at(root):
+            assert node.value(b"EXISTS", b"k") == 0
+            continue
         assert get(node) == text(at(root)), (path, arguments, before)
         changed += get(node) != before
         edited = digest(node.engine.keyspace)

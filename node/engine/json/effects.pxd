@@ -1,0 +1,22 @@
+# What replicas and the AOF receive for a JSON write.
+from libc.stdint cimport uint8_t
+
+from node.engine.data.keyspace cimport Key
+from node.engine.json.request cimport Request
+from node.engine.memory.span cimport Span
+from node.engine.requests.session cimport Session
+
+# How a planned edit can be replicated.
+cdef enum:
+    AS_COMMAND  # every server does the same with the command, if its path is portable
+    AS_REMOVAL  # likewise, but the matches will be gone
+    AS_RESULT
+
+
+cdef inline bint writes_effects(Session s) noexcept:
+    return s.engine.effects.active and not s.apply_stream
+
+
+cdef int commit_and_replicate(Session s, Request r, int way) except -1  # applies r.editor's plan
+cdef int replicate_document(Session s, Key *key, Span text) except -1  # JSON.SET at the root, and the key's expiry
+cdef int replicate_stored(Session s, Request r, Key *key, const uint8_t *document) except -1  # likewise, from the stored form

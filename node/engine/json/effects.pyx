@@ -1,0 +1,138 @@
+"""Replicates JSON writes in a form that all servers read alike.
+
+RedisJSON and valkey-json disagree on filters, on arithmetic, and on what a write does to the key's expiry. A replica may follow
+either. So a write travels as its command only if both agree on it. Otherwise it travels as a JSON.SET of the smallest value that
+holds all its changes.
+"""
+
+from libc.stdint cimport INT32_MAX, int32_t, int64_t
+from libc.string cimport memchr
+
+from node.engine.commands.field_expiry cimport begin_effects
+from node.engine.data.keyspace cimport EXPIRY_NONE
+from node.engine.json.documents cimport apply_edits
+from node.engine.json.layout cimport ARRAY, OBJECT, after, content_of, kind_of, skip
+from node.engine.json.paths cimport ABSENT, READ, Match, match_at
+from node.engine.json.request cimport print_value, span_in
+from node.engine.json.stored cimport document_of
+from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint
+from node.engine.memory.entry cimport entry_expiry_ms
+from node.engine.memory.span cimport span_bytes, span_of
+
+cdef enum:
+    PATH_BYTES_MAX = 4096  # a longer path ends at a container further out
+
+
+# Whether the name can stand in quotes as it is. Servers read escapes in a path differently.
+cdef bint _needs_no_escape(Span name) noexcept:
+    return memchr(name.at, c'"', <size_t> name.len_bytes) == NULL and memchr(name.at, c'\\', <size_t> name.len_bytes) == NULL
+
+
+# Returns the path of the innermost value that holds the offsets `first` and `last`, and sets `found` to that value's offset.
+cdef bytes _path_around(const uint8_t *document, int32_t first, int32_t last, int32_t *found):
+    cdef const uint8_t *value = document
+    cdef const uint8_t *item
+    cdef Py_ssize_t index
+    cdef bint is_object
+    cdef bytes path = b"$"
+    while kind_of(value) >= ARRAY and value < document + first:
+        is_object = kind_of(value) == OBJECT
+        item, index = content_of(value).at, 0
+        while skip(item, 1 + is_object) <= document + first:
+            checkpoint(ITEM_WORK)
+            item, index = skip(item, 1 + is_object), index + 1
+
+        if skip(item, 1 + is_object) <= document + last or len(path) > PATH_BYTES_MAX:
+            break
+        if is_object and (content_of(item).len_bytes > PATH_BYTES_MAX or not _needs_no_escape(content_of(item))):
+            break
+        path += b'["%b"]' % span_bytes(content_of(item)) if is_object else b"[%d]" % index
+        value = after(item) if is_object else item
+
+    found[0] = <int32_t> (value - document)
+    return path
+
+
+# Like `_path_around`, for the request's matches. A match that is added or removed changes its parent.
+cdef bytes _path_around_matches(Request r, bint of_parents, int32_t *found):
+    cdef int32_t at, first = INT32_MAX, last = 0
+    cdef Py_ssize_t index
+    cdef Match *match
+    for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
+        match = match_at(r.path, index)
+        at = match.parent if of_parents or match.at == ABSENT else match.at
+        first, last = min(first, at), max(last, at)
+    return _path_around(r.document, first, last, found)
+
+
+cdef int _effect_set(Session s, Key *key, Span path, Span text) except -1:
+    s.effect(4)
+    s.effect_arg_word("JSON.SET")
+    s.effect_arg(key.name)
+    s.effect_arg(path)
+    return s.effect_arg(text)
+
+
+cdef int replicate_document(Session s, Key *key, Span text) except -1:
+    cdef int64_t expire_ms = entry_expiry_ms(s.keyspace.find_key(s.database, key))
+    cdef bint begun = expire_ms != EXPIRY_NONE and begin_effects(s)
+    try:
+        _effect_set(s, key, span_of(b"$", 1), text)
+        if expire_ms != EXPIRY_NONE:
+            s.effect(3)
+            s.effect_arg_word("PEXPIREAT")
+            s.effect_arg(key.name)
+            s.effect_arg_int64(expire_ms)
+    finally:
+        if begun:
+            s.close_transaction_effects()
+    return 0
+
+
+cdef Span _text_of(Request r, const uint8_t *value) except *:
+    r.memory.never_refused = True  # the write has happened
+    r.printer.reset()
+    print_value(r, value)
+    return span_of(r.printer.out.data, r.printer.out.used_bytes)
+
+
+cdef int replicate_stored(Session s, Request r, Key *key, const uint8_t *document) except -1:
+    return replicate_document(s, key, _text_of(r, document))
+
+
+cdef int _replicate_result(Session s, Request r, bytes path) except -1:
+    cdef const uint8_t *document = document_of(s.keyspace.find(s.database, &r.key)).at
+    if path == b"$":
+        return replicate_stored(s, r, &r.key, document)
+
+    r.memory.never_refused = True
+    r.path.compile(span_in(path))
+    r.path.select(document, READ)
+    return _effect_set(s, &r.key, span_in(path), _text_of(r, document + match_at(r.path, 0).at))
+
+
+cdef int _replicate_with_path(Session s, bytes path) except -1:
+    cdef int index
+    s.effect(s.argc)
+    for index in range(s.argc):
+        s.effect_arg(span_in(path) if index == 2 else s.argv[index])
+    return 0
+
+
+cdef int commit_and_replicate(Session s, Request r, int way) except -1:
+    cdef bytes path = None
+    cdef bint keeps_command = False
+    cdef int32_t found = ABSENT
+    if writes_effects(s) and (way == AS_RESULT or not r.path.is_portable):
+        if way != AS_RESULT and r.path.count == 1:
+            path = _path_around_matches(r, False, &found)
+            keeps_command = found == match_at(r.path, 0).at
+        if not keeps_command:
+            path = _path_around_matches(r, way == AS_REMOVAL, &found)
+
+    apply_edits(s.keyspace, s.database, &r.key, r.entry, r.editor)
+    s.changed(1)
+    if path is None:
+        return 0
+    return _replicate_with_path(s, path) if keeps_command else _replicate_result(s, r, path)
