@@ -156,13 +156,13 @@ def test_every_type_is_shown_whole_in_pages(client: redis.Redis, page: Page) -> 
 
 def test_a_json_document_opens_level_by_level(client: redis.Redis, page: Page) -> None:
     odd = 'a"]\\,\n é'
-    document = {odd: {"n": 12345678901234567890123, "s": 'x",]', "e": []}, "big": "x" * 20_000, "t": True}
+    document = {odd: {"n": 12345678901234567891, "s": 'x",]', "e": []}, "big": "x" * 20_000, "t": True}
     client.execute_command("JSON.SET", "doc", "$", json.dumps(document))
     client.execute_command("JSON.SET", "wide", "$", json.dumps({f"m{each}": each for each in range(10_001)}))
     branch, big, flag = page.ask("key", {"key": "doc"})["rows"]
     assert (branch["kind"], big["value"], flag["value"]["text"]) == ("object", None, "true")
     number, text, empty = page.ask("key", {"key": "doc", "path": branch["path"]})["rows"]
-    assert (number["value"]["text"], empty["kind"]) == ("12345678901234567890123", "array")
+    assert (number["value"]["text"], empty["kind"]) == ("12345678901234567891", "array")
     page.do(name="key", change="edit", key="doc", item=text["path"], old=text["value"]["text"], value="[1]")
     document[odd]["s"] = [1]
     assert json.loads(client.execute_command("JSON.GET", "doc")) == document

@@ -370,17 +370,18 @@ cdef bint _has_match(Request r, bint present) noexcept:
 
 
 # A client's write at the root keeps the key's expiry. In a stream it does not, as in valkey-json: our primary sends the expiry too.
-cdef inline int64_t _root_expiry(Session s) noexcept:
-    return EXPIRY_NONE if s.apply_stream else EXPIRY_KEEP
+# EXPIRY_KEEP would keep the old value's tags as well.
+cdef inline int64_t _root_expiry(Session s, Request r) noexcept:
+    return EXPIRY_NONE if s.apply_stream or r.entry == NULL else entry_expiry_ms(r.entry)
 
 
 # Stores the parsed argv[3] as the whole document.
 cdef int _set_root(Session s, Request r) except -1:
     s.reply_ok()
     if r.result is None:
-        put_document(s.keyspace, s.database, &r.key, _filled(&r.parser.out), _root_expiry(s))
+        put_document(s.keyspace, s.database, &r.key, _filled(&r.parser.out), _root_expiry(s, r))
     else:
-        put_block(s.keyspace, s.database, &r.key, r.result.block, _root_expiry(s))
+        put_block(s.keyspace, s.database, &r.key, r.result.block, _root_expiry(s, r))
     s.changed(1)
     return replicate_document(s, &r.key, s.argv[3]) if writes_effects(s) else 0
 
@@ -451,8 +452,8 @@ cdef int _mset(Session s, Request r) except -1:
         _parse(s, r, index + 2, 1)
         if r.path.first == 0:
             r.memory.add(r.parser.out.used_bytes)
-            copies[name], expiries[name] = span_bytes(_filled(&r.parser.out)), _root_expiry(s)
-            is_portable &= r.entry == NULL or entry_expiry_ms(r.entry) == EXPIRY_NONE
+            copies[name], expiries[name] = span_bytes(_filled(&r.parser.out)), _root_expiry(s, r)
+            is_portable &= expiries[name] == EXPIRY_NONE
             continue
         _select(r, UPSERT)
         _choose_targets(s, r, False)

@@ -18,5 +18,5 @@ cdef inline bint writes_effects(Session s) noexcept:
 
 
 cdef int commit_and_replicate(Session s, Request r, int way) except -1  # applies r.editor's plan
-cdef int replicate_document(Session s, Key *key, Span text) except -1  # JSON.SET at the root, and the key's expiry
+cdef int replicate_document(Session s, Key *key, Span text) except -1  # JSON.SET at the root, and the key's expiry and tags
 cdef int replicate_stored(Session s, Request r, Key *key, const uint8_t *document) except -1  # likewise, from the stored form

@@ -10,13 +10,14 @@ from libc.string cimport memchr
 
 from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.keyspace cimport EXPIRY_NONE
+from node.engine.data.tag_metadata cimport as_word, tag_meta_text
 from node.engine.json.documents cimport apply_edits
 from node.engine.json.layout cimport ARRAY, OBJECT, after, content_of, kind_of, skip
 from node.engine.json.paths cimport ABSENT, READ, Match, match_at
 from node.engine.json.request cimport print_value, span_in
 from node.engine.json.stored cimport document_of
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint
-from node.engine.memory.entry cimport entry_expiry_ms
+from node.engine.memory.entry cimport Entry, entry_expiry_ms
 from node.engine.memory.span cimport span_bytes, span_of
 
 cdef enum:
@@ -75,8 +76,10 @@ cdef int _effect_set(Session s, Key *key, Span path, Span text) except -1:
 
 
 cdef int replicate_document(Session s, Key *key, Span text) except -1:
-    cdef int64_t expire_ms = entry_expiry_ms(s.keyspace.find_key(s.database, key))
-    cdef bint begun = expire_ms != EXPIRY_NONE and begin_effects(s)
+    cdef Entry *entry = s.keyspace.find_key(s.database, key)
+    cdef int64_t expire_ms = entry_expiry_ms(entry)
+    cdef bytes tag_meta = tag_meta_text(s.keyspace, s.keyspace.databases[s.database], entry)
+    cdef bint begun = (expire_ms != EXPIRY_NONE or tag_meta is not None) and begin_effects(s)
     try:
         _effect_set(s, key, span_of(b"$", 1), text)
         if expire_ms != EXPIRY_NONE:
@@ -84,6 +87,12 @@ cdef int replicate_document(Session s, Key *key, Span text) except -1:
             s.effect_arg_word("PEXPIREAT")
             s.effect_arg(key.name)
             s.effect_arg_int64(expire_ms)
+        if tag_meta is not None:
+            label = as_word("label", span_in(tag_meta))
+            s.effect(3)
+            s.effect_arg_word("TOUCH")
+            s.effect_arg(key.name)
+            s.effect_arg(span_in(label))
     finally:
         if begun:
             s.close_transaction_effects()

@@ -310,6 +310,23 @@ def test_replicas_get_a_form_that_both_modules_read_alike(ours: Ours, line: str,
     assert stream_of(ours, line) == requests(effects)
 
 
+@pytest.mark.parametrize(
+    ("line", "left"), [("SET k $ 1", ":1"), ("NUMINCRBY k $.* 1", ":0"), ("MSET k $.* 1", ":0")]
+)
+def test_only_a_new_document_drops_the_tags_on_both_copies(ours: Ours, line: str, left: str) -> None:
+    replica = Ours()
+    link = replica.connect()
+    ours.engine.effects.activate()
+    link.start_applying(ours.engine.effects.offset)
+    for each in ("JSON.SET k $ [1,2]", "TAG k t", f"JSON.{line}"):
+        assert not ask(ours, each).startswith("-")
+    link.feed(ours.engine.effects.read(link.applied_offset, 1 << 20))
+
+    for copy in (ours, replica):
+        ask(copy, "INVALIDATE GONE t")
+        assert ask(copy, "EXISTS k") == left
+
+
 def test_a_stream_of_valkey_json_loses_no_key(ours: Ours) -> None:
     link = ours.connect()
     link.start_applying(0)

@@ -22,8 +22,9 @@ Place = tuple[Any, Any]  # a container, and a name or index in it
 Step = Callable[[Place], list[Place]]
 
 NUMBER = re.compile(rb"\d[\d.]*(e[+-]?\d+)?")
+INTEGERS = st.integers(-(2**63), 2**64 - 1)  # others become doubles
 VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
+    st.none() | st.booleans() | INTEGERS | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
     lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
     max_leaves=12,
 )
