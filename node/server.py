@@ -68,6 +68,7 @@ from node.databases import MemberDatabases, stored_count
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
 from node.engine.memory.checkpoints import stop_halted, when_open
+from node.engine.requests.pubsub import close_with_handover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
 from node.engine.scripts.scripts import scripts_in
@@ -615,6 +616,8 @@ class Node:
         report_stopping(self.config)
         self.ports.close()
         self.memcached.close()
+        if self.cluster is not None and not self.cluster.election.leads:
+            close_with_handover(self.pump)
         self.pump.close_all()
         if departure.loss:
             log.error("a failover may lose acknowledged writes: %s (shutdown-timeout)", departure.loss)

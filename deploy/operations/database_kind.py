@@ -165,7 +165,7 @@ def _unfinished(shards: Sequence[NodeView]) -> str:
 
 
 async def _set_layout(view: NodeView) -> None:
-    """Without the setting, routers may differ in their layouts, and database 0 reaches all stored names."""
+    """Without the setting, routers may differ in their layouts."""
     if not view.info.get("grapevine_databases_setting"):
         words = ("GRAPEVINE", "CONFIG", "SET", SETTING, layout_of(view).text)
         await call_ok(view.address, *words, timeout_ms=REPLY_MS)

@@ -6,8 +6,10 @@ Users and their permissions are in node/acl.
 from __future__ import annotations
 
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 
+from gossip.slots import SLOT_COUNT
 from node.cluster.member_node import ClusterNode
 from node.command_table import command
 from node.commands import monitor, pubsub
@@ -23,6 +25,7 @@ from node.engine.requests.routers import resume
 from node.engine.scripts import shard_scripts
 from node.engine.scripts.scripts import Compiling, scripts_in
 from node.network.tcp_health import retransmit_every_second
+from node.slots.shard_ids import shard_id_of
 from node.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -96,6 +99,8 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         0, so that a router before 0.11 sends FLUSHDB without first deleting keys in steps.
     EPOCH
         see `_standing`.
+    SLOTS
+        see `_held_slots`.
     SCRIPT digest
         the kind and the text of a cached script (engine/scripts/shard_scripts.pyx), or null.
     OFFER flush-mark kind text
@@ -127,6 +132,8 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             session.engine.observer.pubsub.withheld.forget(session)
         case [b"EPOCH"]:
             return _standing(session)
+        case [b"SLOTS"]:
+            return _held_slots(session)
         case [b"SCRIPT" | b"OFFER", *_] if session.engine.loading:
             raise CommandError("LOADING Redis is loading the dataset in memory")
         case [b"SCRIPT", digest]:
@@ -187,6 +194,29 @@ def _standing(session: Session) -> Reply:
         if (target := topology.members.get(member_id)) is not None and target.shard_id
     ]
     return [cluster.election.shard.epoch, topology.slots_version, moves]
+
+
+def _held_slots(session: Session) -> Reply:
+    """For which keys this node's DBSIZE, KEYS and flushes speak (router/proxy/all_keys.py).
+
+    Returns a number that changes when keys leave one by one, or 0 if none may. Then follow the first and the
+    last slot of each range. It is null while some keys may be here and elsewhere, or at a node without slots.
+    """
+    cluster = process_of(session).cluster
+    if not isinstance(cluster, ClusterNode):
+        return [0, 0, SLOT_COUNT - 1]
+    if not (_has_login(session) and cluster.election.leads):
+        return None
+
+    routes = cluster.shard_role.routes
+    topology = cluster.service.topology
+    targets = {shard_id_of(topology, member_id) for member_id in routes.migrating.values()}
+    is_handing_over = routes.leaving or routes.unsettled or cluster.shard_role.migrations.leaving()
+    if is_handing_over or routes.transfers_running or not all(map(topology.ranges_of, targets)):
+        return None
+
+    transfers = 1 + routes.transfers_begun if routes.migrating or routes.importing else 0
+    return [transfers, *chain.from_iterable(routes.own_ranges)]
 
 
 def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict[bytes, Reply]:

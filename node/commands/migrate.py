@@ -34,6 +34,7 @@ from node.engine.requests.reply import OK, CommandError, Reply, Status
 from node.engine.requests.session import Session
 from node.network.background_jobs import BackgroundJobs, Job, PeerConnection
 from node.network.member_tls import outside_context
+from node.slots.routes import Routes
 
 _WAIT_MS: Final = 200  # timeout of a blocking resend; shorter than a lease
 _RESEND_GAP_MS: Final = 2  # between blocking resends, the node renews its lease and serves clients
@@ -90,9 +91,22 @@ def migrate(session: Session, args: list[bytes]) -> Reply:
         return Status(b"NOKEY")
     jobs = node_of(session).jobs
     move = partial(_Move(session, order, jobs).run, present)
+    cluster = node_of(session).cluster
+    if cluster is not None and (cluster.shard_role.routes.migrating or cluster.shard_role.routes.importing):
+        move = partial(_counted, cluster.shard_role.routes, move)
     if is_for_members(present_tls()) and not _goes_to_member(session, order):
         return jobs.start(session, partial(_move_outside, session, move))
     return jobs.start(session, move)
+
+
+async def _counted(routes: Routes, move: Job) -> Reply:
+    """Meanwhile a key is at both nodes, so a proxy must not add up their keys."""
+    routes.transfers_begun += 1
+    routes.transfers_running += 1
+    try:
+        return await move()
+    finally:
+        routes.transfers_running -= 1
 
 
 def _goes_to_member(session: Session, order: _Order) -> bool:

@@ -39,6 +39,7 @@ class Routes:
             confirmed.
         own_ranges: the slots of our shard, as installed in the engine.
         replicated: the slots of our shard according to the replication stream.
+        transfers_begun, transfers_running: the calls of MIGRATE so far, and those that have not ended.
         preferred: how redirections name members (node/network/endpoints.py).
     """
 
@@ -48,6 +49,8 @@ class Routes:
         self.leaving: set[int] = set()
         self.unsettled: set[int] = set()
         self.own_ranges: tuple[tuple[int, int], ...] = ()
+        self.transfers_begun = 0
+        self.transfers_running = 0
         self.preferred = "ip"
         self.replicated = ReplicatedSlots()
         self._engine = engine

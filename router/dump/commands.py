@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
@@ -23,7 +23,7 @@ from router.dump.saver import Saver
 from router.proxy.server_config import with_values
 
 if TYPE_CHECKING:
-    from router.proxy.request import Request
+    from router.proxy.request import AskPrimaries, FirstReply, Request
 
 
 class DumpCommands:
@@ -32,7 +32,7 @@ class DumpCommands:
         forward: answers a command with the rule `all_primaries` as a proxy without a dump does.
     """
 
-    def __init__(self, saver: Saver, forward: Callable[[Request], Awaitable[bytes]]) -> None:
+    def __init__(self, saver: Saver, forward: AskPrimaries) -> None:
         self.saver = saver
         self._forward = forward
 
@@ -40,7 +40,7 @@ class DumpCommands:
     def of(
         cls,
         router: ProcessContext,
-        forward: Callable[[Request], Awaitable[bytes]],
+        forward: AskPrimaries,
         start: Callable[..., None],
     ) -> Self | None:
         """None unless `grapevine up` has started the router for a drop-in. `start`: see Saver."""
@@ -51,35 +51,39 @@ class DumpCommands:
             Saver(router, local.directory, SealedFiles(watch_file_keys(router.config)), start), forward
         )
 
-    async def reply(self, request: Request) -> bytes:
+    async def reply(self, request: Request, first: FirstReply | None = None) -> bytes:
         """The encoded reply to any command with the rule `all_primaries`. Raises as `forward`."""
+        if first is not None and first.reply.startswith(b"-"):
+            return await self._forward(request, first)
         if request.name == "flushall":
-            return await self._flush(request)
+            return await self._flush(request, first)
         if request.name not in ("save", "bgsave", "lastsave", "config|get"):
-            return await self._forward(request)
+            return await self._forward(request, first)
 
         try:
             if (record := self.saver.record()) is None:
-                return await self._forward(request)
+                return await self._forward(request, first)
             if request.name == "lastsave":
                 return b":%d\r\n" % record.saved_s
             if request.name == "config|get":
-                return await _with_path(await self._forward(request), record.path(self.saver.directory))
-            return await self._save(request)
+                return await _with_path(
+                    await self._forward(request, first), record.path(self.saver.directory)
+                )
+            return await self._save(request, first)
         except (Failed, OSError) as error:
             raise CommandError(f"ERR {error}") from None
 
-    async def _save(self, request: Request) -> bytes:
+    async def _save(self, request: Request, first: FirstReply | None) -> bytes:
         options = [word.lower() for word in request.words[1:]]
         if options == [b"cancel"]:
             was_running = await self.saver.cancel()
-            reply = await self._forward(request)
+            reply = await self._forward(request, first)
             return b"+Background saving cancelled\r\n" if was_running else reply
         if options not in ([], [b"schedule"]):
             raise CommandError(SYNTAX_ERROR)
 
         if not self.saver.may_ask_nodes:  # the client's own login may
-            reply = await self._forward(request)
+            reply = await self._forward(request, first)
             if request.name == "bgsave" or reply.startswith(b"-"):
                 return reply
 
@@ -94,9 +98,9 @@ class DumpCommands:
             raise Failed(save.trouble)
         return b"+OK\r\n"
 
-    async def _flush(self, request: Request) -> bytes:
+    async def _flush(self, request: Request, first: FirstReply | None) -> bytes:
         """With `save` rules, Redis has emptied its dump when FLUSHALL answers."""
-        reply = await self._forward(request)
+        reply = await self._forward(request, first)
         with trio.move_on_after(FLUSHALL_MS / 1000), suppress(Failed, OSError):  # INFO reports that
             await self.saver.catch_up()
         return reply

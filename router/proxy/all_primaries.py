@@ -1,6 +1,7 @@
 """The commands that go to every primary. fan_out.py merges their replies.
 
-A transaction runs at one primary. Its commands for all primaries reach the others before EXEC is answered.
+A transaction runs at one primary. Its commands for all primaries reach the others before EXEC is answered,
+and get the router's part as they do on their own.
 """
 
 from __future__ import annotations
@@ -8,46 +9,34 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
 
 import trio
 
-from client.resp import encode_array, encode_command
+from client.resp import encode_command
 from client.topology import Address
 from node.cluster.time_limits import DIAL_S
-from node.commands import commands_by_name, find_command
+from node.commands import commands_by_name
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
-from node.engine.requests.reply import CommandError
 from node.engine.scripts.shard_scripts import KEPT
 from node.engine.sockets.pump import Pump
 from node.engine.structures.whole_databases import home_of
 from node.removed import as_member
-from router.proxy import access_commands, config_set, fan_out, namespaces, search
+from router.proxy import access_commands, all_keys, config_set, fan_out, namespaces, search
+from router.proxy.all_keys import uses_all_keys
 from router.proxy.attempts import timed_out
-from router.proxy.batches import items_of
 from router.proxy.client_state import ClientStates
 from router.proxy.databases import WITHIN, check_flush, flush_whole
 from router.proxy.dedicated_connections import DedicatedConnections
 from router.proxy.hidden_cluster import hides_cluster
 from router.proxy.identity import Identity
 from router.proxy.node_connections import LoginRefused, NodeConnections, send_and_wait
-from router.proxy.request import Request, run_here
+from router.proxy.request import FirstReply, Request, run_here
 from router.proxy.retries import Retries, gather
 from router.proxy.scripts import Script, Scripts
 from router.proxy.server_config import followed_conf, rewrite_conf, stand_alone_config
 from router.siblings.clients import tell_siblings
 from router.siblings.links import SiblingLinks, raise_if_silent
-
-# It needs no other shard in a transaction, because scripts.py brings a script to the nodes that lack it.
-ON_DEMAND: Final = "script|load"
-
-
-class FirstReply(NamedTuple):
-    """The encoded reply of the owner of `slot`, which has run the command in a transaction."""
-
-    slot: int
-    reply: bytes
 
 
 class AllPrimaries:
@@ -98,29 +87,12 @@ class AllPrimaries:
             for slot in links.routes.shard_slots:
                 client.wrote_to(slot)
         if name in WITHIN and links.identity.whole:
-            return await self._ask_whole(links, name, words)
+            return first.reply if first else await self._ask_whole(links, name, words)
+        if uses_all_keys(words) and first:
+            return await all_keys.confirm(self._retries, links, first)
         if name not in self._data_commands:
             links = self._states.for_no_database(links)
         return await self._ask_cluster(client, links, name, words, first)
-
-    async def complete(
-        self, client: Client, links: NodeConnections, slot: int, queued: list[list[bytes]], reply: bytes
-    ) -> bytes:
-        """Completes a transaction that the owner of `slot` has answered with `reply`. Raises Broken."""
-        unfinished = {at: name for at, words in enumerate(queued) if (name := _name_if_unfinished(words))}
-        if not unfinished or not reply.startswith(b"*%d\r\n" % len(queued)):
-            return reply
-
-        replies = list(items_of(reply))
-        for at, name in unfinished.items():
-            request = Request(client, links, name, queued[at])
-            try:
-                replies[at] = await self.reply(request, FirstReply(slot, replies[at]))
-            except CommandError as error:
-                replies[at] = b"-%b\r\n" % error.failure.text
-            except LoginRefused as error:
-                replies[at] = error.reply
-        return encode_array(replies)
 
     async def _ask_of_scripts(
         self, links: NodeConnections, name: str, words: list[bytes], first: FirstReply | None
@@ -173,7 +145,7 @@ class AllPrimaries:
                 raise_if_silent(outcomes)
                 return reply
             case "config|get" if hides_cluster(client):
-                reply = await self._ask_everybody(links, words)
+                reply = await self._ask_everybody(links, words, first)
                 return await stand_alone_config(reply, process_of(client).config)
             case "config|rewrite" if hides_cluster(client) and followed_conf(process_of(client).config):
                 return await rewrite_conf(process_of(client).config)
@@ -249,6 +221,10 @@ class AllPrimaries:
         """Sends the command to all primaries, or to one if any can answer it."""
         request = encode_command(*words)
         join = fan_out.join_of(words)
+        if join is not None and uses_all_keys(words):
+            return await all_keys.ask(self._retries, links, request, join)
+        if join is None and first:
+            return first.reply
         if join is None and links.routes.slots:
             return await self._retries.ask(links, links.routes.slots[0], request)
         return await self.ask_all(links, request, join or fan_out.all_succeeded, first)
@@ -266,11 +242,3 @@ class AllPrimaries:
         ]
         replies = await self._retries.ask_each(links, requests, shards_of=links.routes)
         return join([first.reply, *replies] if first else replies)
-
-
-def _name_if_unfinished(words: list[bytes]) -> str:
-    """The name of a queued command's row, if the other primaries must run the command too; else ''."""
-    spec = find_command(words)
-    if spec is None or spec.fan_out in (None, "any_primary", "running_function") or spec.name == ON_DEMAND:
-        return ""
-    return "" if "whole_database" in spec.internal_flags else spec.name  # its database has no other shard

@@ -83,7 +83,6 @@ def needs_all_shards(words: Sequence[bytes], is_whole: bool) -> bool:
         return False
     if spec.proxy == "named_slot":
         return True
-    if is_whole:
-        return False
-    is_flush = "all_databases" in spec.internal_flags and spec.fan_out == "all_succeeded"
-    return is_flush or "whole_database" in spec.internal_flags or spec.report is not None
+    if "all_databases" in spec.internal_flags and spec.fan_out == "all_succeeded":  # a flush
+        return True
+    return not is_whole and ("whole_database" in spec.internal_flags or spec.report is not None)

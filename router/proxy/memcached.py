@@ -55,11 +55,13 @@ class MemcachedProxyPort:
 class WholeCluster:
     """Answers the memcached commands that concern the whole cluster."""
 
-    def __init__(self, config: Config, ask_all: AskAll) -> None:
+    def __init__(self, config: Config, ask_all: AskAll, ask_about_keys: AskAll) -> None:
         """
         Args:
             ask_all: sends a request to all primaries, and joins their replies.
+            ask_about_keys: the same, for a request that must meet each key once (all_keys.py).
         """
+        self._ask_about_keys = ask_about_keys
         self._endpoint = ConfigurationEndpoint(config)
         self._ask_all = ask_all
 
@@ -84,8 +86,9 @@ class WholeCluster:
             limited = words[1] == b"cachedump" and len(words) > 3 and words[3].isdigit()
             join = partial(_concatenated, int(words[3][-10:]) if limited else 0)
 
+        uses_all_keys = words[0] == b"flush_all" or words[1:2] in ([b"cachedump"], [b"metadump"])
         try:
-            reply = await self._ask_all(links, request, join)
+            reply = await (self._ask_about_keys if uses_all_keys else self._ask_all)(links, request, join)
         finally:  # also if the client has left, as after `noreply`
             if words[0] == b"flush_all" and links.pool.hot is not None:
                 links.pool.hot.forget()

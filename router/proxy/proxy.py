@@ -33,26 +33,27 @@ node/cluster/election.py says what a failover does to acknowledged writes.
 
 3. At one router, no request overtakes a closed client's write to its key, or a subscription that must hear
    of it. The later request waits (departures.pyx, state_changes.py). If a primary fails or is out of reach,
-   the closed client's write is dropped instead, because its retry may have gone to another router.
+   or the client has timed out beside other routers, its write is dropped instead, because its retry may have
+   gone to another router.
      tests/router/proxy/test_departures.py
        test_a_write_that_missed_its_turn_runs_ahead_of_its_retry
        test_the_write_of_a_closed_client_ends_with_its_primary
      tests/router/proxy/test_state_changes.py
        test_each_request_of_a_pipeline_waits_for_its_listeners
 
-4. The router repeats a lost request only if a second run leaves the same data. repeats.py judges it together
-   with the requests behind it, which may have run too. Otherwise the client learns that the outcome is
-   unknown, by an error or a close, and never that the request has not run. The one exception is a blocking
-   pop that was waiting at a primary which has been replaced.
+4. The router repeats a lost request only if a second run gives the same reply and data. repeats.py judges it
+   together with the requests behind it, which may have run too. Otherwise the client learns that the outcome
+   is unknown, by a close or an error, and never that the request has not run. The one exception is a plain
+   blocking pop that was waiting at a primary which has been replaced.
      tests/router/proxy/test_repeats.py
        test_a_repeatable_sequence_can_run_again_from_any_point
      tests/router/proxy/test_retries.py
        test_a_write_is_not_resent_after_ask
        test_a_refusal_of_the_second_attempt_does_not_deny_the_first
 
-5. Before the router closes a client, it delivers the reply to everything that has run, since a library would
+5. Before the router closes a client, it delivers the reply to every write that has run, since a library would
    send that again. It first stops taking requests (node/engine/proxy/pump.pyx, router/drain.py). A lost
-   request with replies behind it gets an error, so that they can pass.
+   request with such replies behind it gets an error, so that they can pass.
      tests/router/proxy/test_last_replies.py
        test_no_reply_stays_behind_a_missing_one
      tests/router/test_drain.py
@@ -70,6 +71,7 @@ node/cluster/election.py says what a failover does to acknowledged writes.
 **The nine ways in which a client is held.** A held request has not run, and keeps its place. Only the reply
 gate in 5 holds what has run. The end of one hold ends no other, because each pause of the engine has its own
 owner, given in quotes. A router's timeout covers a request that a node holds, unless the row says otherwise.
+It closes a plain client, and stands still while a primary is stalled (outages.py).
 The limits are in router/time_limits.py and node/cluster/time_limits.py.
      tests/node/engine/test_pauses.py
        test_nobody_ends_anothers_pause
@@ -135,6 +137,7 @@ from router.dump import sync
 from router.dump.commands import DumpCommands
 from router.failures import failed_shards
 from router.proxy import (
+    all_keys,
     client_tracking,
     config_set,
     search,
@@ -271,19 +274,18 @@ class Proxy:
             on_statistics_reset=self._monitoring.reset_statistics,
             siblings=siblings,
         )
-        self._transactions = Transactions(
-            pump, self._retries, self._batches, self._primaries, self._monitoring
-        )
         self._dump = DumpCommands.of(process_with(engine), self._primaries.reply, self._begin_task)
         if self._dump is not None:
             self._monitoring.dump_fields = self._dump.persistence_fields
-        self._memcached = WholeCluster(config, self._primaries.ask_all)
+        ask_primaries = (self._dump or self._primaries).reply
+        self._transactions = Transactions(pump, self._retries, self._batches, ask_primaries, self._monitoring)
+        self._memcached = WholeCluster(config, self._primaries.ask_all, partial(all_keys.ask, self._retries))
         connection = ConnectionCommands(self.states, self._retries)
 
         # Each way returns the encoded reply.
         self._ways: dict[ProxyRule | None, Callable[[Request], Awaitable[bytes]]] = {
             None: self._monitoring.ping,  # the router's own table answers all other commands without a rule
-            "all_primaries": (self._dump or self._primaries).reply,
+            "all_primaries": ask_primaries,
             "blocking": self._dedicated.wait,
             "connection": connection.reply,
             "cursor": partial(slot_commands.scan, self._retries),
@@ -397,6 +399,11 @@ class Proxy:
         self._monitoring.loading.apply_topology(topology)
         before = self._topology or topology
         self._topology = topology
+        routers = [
+            each for each in topology.members.values() if each.kind == "router" and each.status != "left"
+        ]
+        self._pump.departures.has_other_routers = len(routers) > 1
+
         failed = failed_shards(before, topology)
         if failed:
             self._pump.note_failure([each for shard in failed for each in before.ranges_of(shard)])
@@ -654,7 +661,7 @@ class ProxyPort:
 
     Args:
         reads: read-only requests go to replicas.
-        isolated: database 0 hides the whole databases, even if the cluster has not set `spread-databases`.
+        isolated: as in DatabaseLayout, even if the cluster has not set `spread-databases`.
     """
 
     speaks_resp = True  # so an administrator can get in at maxclients

@@ -5,9 +5,9 @@ many clients a subscription stands, so PUBLISH counts them wherever it runs. Rep
 subscriptions before they get slots, so a planned failover or a slot migration has nothing to move.
 
 A subscription's *source* is where the proxy publishes: the owner of slot 0, or of a shard channel's slot.
-For keyspace events, it is every primary. If a source fails, or a primary has served without the subscription,
-messages may be lost. The proxy then closes the client, as a single server would. Clients such as Celery fetch
-what they missed.
+But scripts publish at every primary, and cluster clients at any node. If a node fails that may have published
+for it, or has served without the subscription, messages may be lost. The proxy then closes the client, as a
+single server would. Clients such as Celery fetch what they missed.
 
 Ordinary channels come and go quickly, so only their source and the nodes that have asked for their slot are
 told of them. A node asks before its first message there (node/engine/requests/withheld_channels.pyx).
@@ -18,19 +18,18 @@ would lose or repeat some.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from operator import gt, or_
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
-from gossip.slots import slot_of
 from node.commands.pubsub import CHANNELS, SHARD_CHANNELS, SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.subscriptions import Change, Subscription, SubscriptionChanges
 from node.engine.proxy.uplink_requests import share_commands
-from node.engine.requests.withheld_channels import among
+from node.engine.requests.withheld_channels import TOPIC_OF_ALL, among, topic_of
 from router.proxy.attempts import timed_out
-from router.proxy.key_events import as_of_zero, gets_events, name_at_nodes
+from router.proxy.key_events import as_of_zero, name_at_nodes
 from router.proxy.message_order import MessageOrder
 from router.proxy.retries import REFUSALS
 from router.proxy.uplinks import ALL_TOPICS, COMPLETE, TOLD, Uplink
@@ -175,21 +174,26 @@ class SharedSubscriptions(SubscriptionChanges):
 
     def _close_unserved(self, address: Address) -> None:
         """Closes the clients that a primary has not known of. Its scripts may publish on any channel."""
-        routes = self.routes
-        if address in routes.owners:
+        if address in self.routes.owners:
+            self._close_clients(partial(_may_publish_for, self.routes, address))
+
+    def on_published_unheard(self, topics: bytes) -> None:
+        """A node has published on these topics, and we may lack some of that. `topics`: as Uplink.wanted."""
+        if any(topics[:TOPIC_OF_ALL]):
             self._close_clients(
-                lambda each: each.kind != SHARD_CHANNELS or address in _sources(routes, each.kind, each.name)
+                lambda each: each.kind != SHARD_CHANNELS and bool(topics[topic_of(each.kind, each.name)])
             )
 
     def on_lost(self, uplink: Uplink) -> None:
         """A connection that was in force has ended."""
         address = uplink.address
-        if maps := [each for each in {self.routes, uplink.proven_routes} if address in each.owners]:
-            self._close_clients(
-                lambda each: any(address in _sources(routes, each.kind, each.name) for routes in maps)
-            )
-            for change in self.changes.values():
-                change.awaited.add(address)  # until the next review
+        maps = [each for each in {self.routes, uplink.proven_routes} if address in each.owners]
+        for routes in maps:
+            self._close_clients(partial(_may_publish_for, routes, address))
+        for change in self.changes.values() if maps else ():
+            change.awaited.add(address)  # until the next review
+        if not maps:
+            self.on_published_unheard(uplink.published)
 
     def apply_routes(self, routes: SlotOwners) -> None:
         """Adopts a new slot map."""
@@ -207,7 +211,7 @@ class SharedSubscriptions(SubscriptionChanges):
     def _choose_uplinks(self) -> None:
         wanted = {*self.routes.owners, *self.routes.nodes}
         for address in self.uplinks.keys() - wanted:
-            self.uplinks.pop(address).end()
+            self.uplinks.pop(address).end(has_failed=address in self.routes.dead)
         for address in wanted.difference(self.uplinks):
             self.uplinks[address] = Uplink(self, address)
 
@@ -250,10 +254,8 @@ class SharedSubscriptions(SubscriptionChanges):
             self.uplinks.popitem()[1].end()
 
 
-def _sources(routes: SlotOwners, kind: int, name: bytes) -> Iterable[Address | None]:
-    if gets_events(kind, name):
-        return routes.owners
-    return (routes.owner(slot_of(name) if kind == SHARD_CHANNELS else 0),)
+def _may_publish_for(routes: SlotOwners, primary: Address, subscription: Subscription) -> bool:
+    return subscription.kind != SHARD_CHANNELS or routes.owner(subscription.slot) == primary
 
 
 def _reopen_after_error(uplink: Uplink, error: bytes) -> None:

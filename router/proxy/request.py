@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from node.commands import find_command
@@ -23,6 +24,16 @@ class Request(NamedTuple):
     links: NodeConnections
     name: str
     words: list[bytes]
+
+
+class FirstReply(NamedTuple):
+    """The encoded reply of the owner of `slot`, which has run the command in a transaction."""
+
+    slot: int
+    reply: bytes
+
+
+AskPrimaries = Callable[[Request, FirstReply | None], Awaitable[bytes]]
 
 
 def run_here(client: Client, words: list[bytes]) -> Reply:

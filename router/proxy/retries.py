@@ -61,6 +61,7 @@ NO_LEASE: Final = b"-" + LEASE_ENDED_MARK
 IN_FLIGHT_MAX: Final = 64  # of `gather`
 
 T = TypeVar("T")
+Choose = Callable[[Sequence[bytes]], bytes]
 
 
 class Unanswered(NamedTuple):
@@ -119,6 +120,7 @@ class Retries:
         since_ms: int = 0,
         tried: Sequence[bytes] = (),
         shards_of: SlotOwners | None = None,
+        choose: Choose | None = None,
     ) -> bytes:
         """Sends requests in one piece to the current owner of `slot`, and returns the last reply.
 
@@ -127,6 +129,7 @@ class Retries:
             since_ms: when their timeout began, if not now.
             tried: the replies to a first attempt that was made already.
             shards_of: `slot` is in this map's `shard_slots`, and stands for its shard even if it moves away.
+            choose: makes the result of the replies to the attempt that a node has served.
         Raises:
             Broken: they must not run twice, and it is unknown whether they were executed. Or they write,
                 and their client has left.
@@ -160,7 +163,7 @@ class Retries:
             why = last if last in BROKEN else refusal_among(got) or b""
             self._note_lease(slot, why)
             if not why:
-                reply = final_reply(got)
+                reply = (choose or final_reply)(got)
                 break
             if links.pool.unavailable_reason(slot) or not await attempts.again(why):
                 reply = links.refusal_at(slot) or timed_out(slot, attempts.passed_ms, why)
@@ -218,6 +221,7 @@ class Retries:
         counts: Sequence[int] = (),
         *,
         shards_of: SlotOwners | None = None,
+        choose: Choose | None = None,
     ) -> list[bytes]:
         """`ask` for each (slot, request), all within one timeout. Raises Broken as `ask` does.
 
@@ -225,7 +229,7 @@ class Retries:
 
         Args:
             counts: the number of replies to each request, if not 1.
-            shards_of: as for `ask`.
+            shards_of, choose: as for `ask`.
         """
         counts = counts or [1] * len(requests)
         since_ms = links.pool.engine.monotonic_now_ms
@@ -240,7 +244,13 @@ class Retries:
 
         async def finish(at: int, tried: list[bytes]) -> None:
             replies[at] = await self.ask(
-                links, *requests[at], counts[at], since_ms=since_ms, tried=tried, shards_of=shards_of
+                links,
+                *requests[at],
+                counts[at],
+                since_ms=since_ms,
+                tried=tried,
+                shards_of=shards_of,
+                choose=choose,
             )
 
         async def ask_node(places: list[int]) -> None:
@@ -261,7 +271,7 @@ class Retries:
                 if tried[-1] in BROKEN or refusal_among(tried):
                     failed.append(partial(finish, at, tried))
                 else:
-                    replies[at] = final_reply(tried)
+                    replies[at] = (choose or final_reply)(tried)
             await gather(failed)
 
         await ask_nodes(range(len(requests)))

@@ -28,6 +28,7 @@ class SlotOwners:
         ranges: (first slot, last slot, owner index).
         relieved: the former primaries that have handed over by plan, and so will answer what they got.
         nodes: all that live, also replicas and those without slots.
+        dead: the nodes that have failed, and have not left.
         cluster_id: '' before the first topology.
         slotless: the live nodes whose shard has no slots, or that have no shard.
         unheard: the primaries that gossip suspects, or holds dead.
@@ -43,6 +44,7 @@ class SlotOwners:
     slots: tuple[int, ...] = ()
     ranges: tuple[tuple[int, int, int], ...] = ()
     nodes: frozenset[Address] = frozenset()
+    dead: frozenset[Address] = frozenset()
     cluster_id: str = ""
     slotless: frozenset[Address] = frozenset()
     relieved: frozenset[Address] = frozenset()
@@ -110,6 +112,7 @@ def routes_of(topology: Topology, zone: str, *, helped: bool = False) -> SlotOwn
         ranges,
         cluster_id=topology.cluster_id,
         nodes=frozenset(map(member_address, nodes)),
+        dead=frozenset(member_address(each) for each in topology.members.values() if each.status == "dead"),
         slotless=frozenset(member_address(each) for each in nodes if each.shard_id not in owners),
         unheard=frozenset(member_address(each) for each in owners.values() if each.status != "alive"),
         with_quorum=frozenset(

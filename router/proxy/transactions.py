@@ -15,9 +15,9 @@ from router.proxy.batches import items_of
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
 from router.proxy.identity import Identity
-from router.proxy.node_connections import BROKEN, NodeConnections
+from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections
 from router.proxy.proven_scripts import is_call
-from router.proxy.request import Request, run_here
+from router.proxy.request import AskPrimaries, FirstReply, Request, run_here
 from router.proxy.retries import (
     ASKING,
     REFUSALS,
@@ -32,7 +32,6 @@ from router.proxy.retries import (
 if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
     from node.engine.sockets.pump import Pump
-    from router.proxy.all_primaries import AllPrimaries
     from router.proxy.batches import Batches
     from router.proxy.monitoring import Monitoring
 
@@ -41,18 +40,29 @@ NO_SLOT: Final = -1
 SEVERAL_SLOTS: Final = -2
 
 DESCRIBED_HERE: Final = frozenset({"info", "client|getname", "client|id", "client|info"})
+# It needs no other shard in a transaction, because scripts.py brings a script to the nodes that lack it.
+ON_DEMAND: Final = "script|load"
 
 
 class Transactions:
-    """Each public method returns the encoded reply, and raises CommandError or Broken."""
+    """Each public method returns the encoded reply, and raises CommandError or Broken.
+
+    Args:
+        ask_primaries: answers a command with the rule `all_primaries`.
+    """
 
     def __init__(
-        self, pump: Pump, retries: Retries, batches: Batches, primaries: AllPrimaries, monitoring: Monitoring
+        self,
+        pump: Pump,
+        retries: Retries,
+        batches: Batches,
+        ask_primaries: AskPrimaries,
+        monitoring: Monitoring,
     ) -> None:
         self._pump = pump
         self._retries = retries
         self._batches = batches
-        self._primaries = primaries
+        self._ask_primaries = ask_primaries
         self._monitoring = monitoring
 
     async def watch(self, request: Request) -> bytes:
@@ -146,10 +156,29 @@ class Transactions:
                 )
 
             _note_successes(links, queued, reply)
-            reply = await self._primaries.complete(client, links, slot, queued, reply)
+            reply = await self._complete(client, links, slot, queued, reply)
             return await self._with_own_replies(client, links, queued, reply)
         finally:
             client.unwatch()
+
+    async def _complete(
+        self, client: Client, links: NodeConnections, slot: int, queued: list[list[bytes]], reply: bytes
+    ) -> bytes:
+        """Adds the parts of the other primaries and the router to what the owner of `slot` has run."""
+        unfinished = {at: name for at, words in enumerate(queued) if (name := _name_if_unfinished(words))}
+        if not unfinished or not reply.startswith(b"*%d\r\n" % len(queued)):
+            return reply
+
+        replies = list(items_of(reply))
+        for at, name in unfinished.items():
+            request = Request(client, links, name, queued[at])
+            try:
+                replies[at] = await self._ask_primaries(request, FirstReply(slot, replies[at]))
+            except CommandError as error:
+                replies[at] = b"-%b\r\n" % error.failure.text
+            except LoginRefused as error:
+                replies[at] = error.reply
+        return encode_array(replies)
 
     async def _with_own_replies(
         self, client: Client, links: NodeConnections, queued: list[list[bytes]], reply: bytes
@@ -187,6 +216,15 @@ class Transactions:
             count += 1
         links.pool.scripts.ensure_scripts(watch.backend, request)
         return await send_and_watch(self._pump, links, watch.backend, request, count)
+
+
+def _name_if_unfinished(words: list[bytes]) -> str:
+    """The name of a queued command's row, if one node's reply is not yet the cluster's; else ''."""
+    spec = find_command(words)
+    if spec is None or spec.name == ON_DEMAND:
+        return ""
+    is_unfinished = spec.fan_out not in (None, "any_primary", "running_function") or spec.name == "config|get"
+    return spec.name if is_unfinished else ""
 
 
 def _note_successes(links: NodeConnections, queued: list[list[bytes]], reply: bytes) -> None:

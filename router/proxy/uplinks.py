@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 UNANSWERED_MAX: Final = 100_000
 ALL_TOPICS: Final = b"\1" * (TOPIC_OF_ALL + 1)
+NO_TOPICS: Final = bytes(len(ALL_TOPICS))
 BEGIN_SHARING: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS")
 ON_DEMAND: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "ON-DEMAND")
 TOLD: Final = encode_command("HELLO", "ROUTER", "SUBSCRIBERS", "TOLD")
@@ -43,6 +44,7 @@ class Uplink(UplinkRequests):
 
     Attributes:
         proven_routes: the last slot map after which it has answered. It may owe messages for that one.
+        published: the topics on which its node has published, as far as this connection has told.
     """
 
     address: Address
@@ -50,6 +52,7 @@ class Uplink(UplinkRequests):
     def __init__(self, shared: SharedSubscriptions, address: Address) -> None:
         super().__init__(shared.engine, address, ALL_TOPICS)
         self.proven_routes = SlotOwners()
+        self.published = NO_TOPICS
         self._shared = shared
         self._attempts: Attempts | None = None  # since it was last in force
         self._has_ended = False
@@ -83,6 +86,7 @@ class Uplink(UplinkRequests):
             return
         self.backend = backend
         self._has_handed_over = False
+        self.published = NO_TOPICS
         backend.on_push = self.on_reply
         backend.on_resume = partial(self._on_lost, backend.on_resume)
         if self.address != self._shared.routes.owner(0):
@@ -99,7 +103,9 @@ class Uplink(UplinkRequests):
         backend.on_push = self.on_reply
         self.is_offering = False
         if reply.startswith(b"$"):
-            self.wanted = _topics_in(reply)
+            self.wanted = self.published = _topics_in(reply)
+            self._shared.on_published_unheard(self.published)
+
         is_unknown = reply.startswith(b"-")  # to a node of 0.9
         self._shared.on_connected(self, backend, [BEGIN_SHARING] * is_unknown)
 
@@ -107,7 +113,8 @@ class Uplink(UplinkRequests):
         """Takes what is neither a message nor the reply to a request."""
         self._has_handed_over |= notice == HANDOVER_NOTICE
         if notice.startswith(PUBLISHES_NOTICE):
-            self._shared.disclose(self, _topics_in(notice))
+            self.published = _topics_in(notice)
+            self._shared.disclose(self, self.published)
         elif notice.startswith(TAKEOVER_NOTICE) and self.backend is not None:
             self._shared.on_takeover(self.backend, int(notice.removeprefix(TAKEOVER_NOTICE)))
 
@@ -121,6 +128,8 @@ class Uplink(UplinkRequests):
         """Finds out that all its messages from before this slot map have arrived."""
 
         def note(_uplink: Uplink, _error: bytes) -> None:
+            if self.address in self.proven_routes.owners and self.address not in routes.owners:
+                self._has_handed_over = False  # that is complete, and says nothing of its time as a replica
             self.proven_routes = routes
 
         if self.address in routes.owners and self.address not in self.proven_routes.owners:
@@ -143,8 +152,10 @@ class Uplink(UplinkRequests):
         if self.backend is not None:
             self._shared.pump.close(self.backend, reason)
 
-    def end(self) -> None:
-        """Closes it for good."""
+    def end(self, *, has_failed: bool = False) -> None:
+        """Closes it for good. Unless its node has failed, that hands its messages to another one."""
+        if not has_failed:
+            self.published = NO_TOPICS
         self._has_ended = True
         self.close(UNUSED)
 

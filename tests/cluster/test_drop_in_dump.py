@@ -80,6 +80,25 @@ def test_the_jobs_of_an_owner_copy_the_present_data_from_the_old_path(drop_in):
 
 
 @pytest.mark.extended
+def test_a_backup_job_may_use_a_transaction(drop_in):
+    port, path = drop_in.port, drop_in.old_dump
+    drop_in.start("--keep-dump-path")
+    for line in ("CONFIG GET dir dbfilename port masterauth", "LASTSAVE"):
+        assert last(port, f"MULTI|{line}|EXEC") == [last(port, line)]
+    assert "send it on its own" in last(port, "EVAL return(redis.call('lastsave')) 0")
+
+    before = last(port, "LASTSAVE")
+    wait_until(lambda: time.time() > before + 1)
+    write_day(port, "multi")
+    assert last(port, "MULTI|BGSAVE|EXEC") == ["Background saving started"]
+    wait_until(lambda: last(port, "MULTI|LASTSAVE|EXEC")[0] > before)
+    assert day_in(path) == "multi"
+
+    assert last(port, "MULTI|FLUSHALL|EXEC") == ["OK"]
+    wait_until(lambda: day_in(path) is None)
+
+
+@pytest.mark.extended
 def test_without_the_option_the_old_dump_stays_and_failures_are_reported(drop_in):
     port, path = drop_in.port, drop_in.own_dump
     assert "no longer changes" in drop_in.start()

@@ -173,3 +173,40 @@ def test_no_message_is_lost_or_repeated_through_scaling_and_failovers(tmp_path, 
             if wait([operations], 0.002).done:
                 break
         operations.result()
+
+
+def is_closed(subscriber):
+    try:
+        subscriber.until_pong()
+    except (AssertionError, OSError):
+        return True
+    return False
+
+
+@pytest.mark.parametrize(
+    ("victim", "line"),
+    [
+        ("primary", "SUBSCRIBE news"), ("replica", "PSUBSCRIBE n*"),
+        ("replica that has published", "SUBSCRIBE news"), ("replica that has published", "PSUBSCRIBE n*"),
+    ],
+)  # fmt: skip
+def test_a_subscriber_is_closed_if_a_failed_node_may_have_published(tmp_path, connect, victim, line):
+    with running_cluster(tmp_path, shards=2, settings=SETTINGS, restart=False) as cluster:
+        port = cluster.primaries()[1].port  # the proxy publishes at the other one
+        if victim != "primary":
+            port = replica_of(cluster, port)
+        subscriber = connect(cluster.router_port)
+        subscriber(line)
+        if victim == "replica that has published":
+            connect(port)("PUBLISH news 1")
+            assert subscriber.read()[-1] == b"1"
+
+        os.kill(cluster.pid(port), signal.SIGKILL)
+        if victim == "replica":
+            router = cluster.node(cluster.router_port)
+            wait_until(
+                lambda: b"fail" in router.execute_command("GRAPEVINE CLUSTER NODES").replace(b"nofail", b"")
+            )
+            assert not is_closed(subscriber)
+        else:
+            wait_until(lambda: is_closed(subscriber), "the subscriber is closed")

@@ -217,7 +217,7 @@ class Routed:
             backend.join(None, self.pool)  # type: ignore[arg-type]
         self.links = [node.redis() for node in self.nodes]
         self.pool.connect(list(self.backends), None, True)
-        self._whole = WholeCluster(Config.load(None, []), self._ask_all)
+        self._whole = WholeCluster(Config.load(None, []), self._ask_all, self._ask_all)
 
     @property
     def errors(self) -> list[BaseException]:

@@ -46,8 +46,7 @@ from node.engine.memory.span cimport Span, span_bytes, span_equal, span_is, span
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_find, word_entry
 
 from node.engine.data.flushing import count_of, random_name
-from node.engine.requests.databases import is_listed, is_own_number
-from node.engine.structures.whole_databases import seeks_stored_names
+from node.engine.requests.databases import is_own_number
 
 from node.engine.data.keyspace import TYPE_NAMES, TYPE_NUMBERS
 
@@ -527,18 +526,16 @@ cdef uint32_t _walk(Session s, uint64_t *cursor, Entry **found) except? 0xFFFFFF
 
 
 # Whether this stored name is one of the client's keys. If so, it is shortened to the name that the client knows.
-# `pattern`: what the client searches for, if anything.
-cdef inline bint _is_own(Session s, Span *name, const Span *pattern=NULL) except -1:
-    if named_database(name[0]) >= 0 and whole_database(s) < 0:
-        if not is_listed(s, span_bytes(name[0]), b"*" if pattern == NULL else span_bytes(pattern[0])):
-            return False
+cdef inline bint _is_own(Session s, Span *name) except -1:
+    if named_database(name[0]) >= 0 and is_foreign(s, name[0]):
+        return False
     return s.key_prefix is None or s.key_prefix.shows(name)
 
 
 # Sets `name` to the key as this client sees it. False: the key has expired, or belongs to others.
-cdef bint _shown(Session s, Entry *entry, Span *name, const Span *pattern=NULL) except -1:
+cdef bint _shown(Session s, Entry *entry, Span *name) except -1:
     name[0] = entry_key(entry)
-    return _is_own(s, name, pattern) and not s.keyspace.is_over(s.keyspace.databases[s.database], entry)
+    return _is_own(s, name) and not s.keyspace.is_over(s.keyspace.databases[s.database], entry)
 
 
 def own_names(Session s not None):
@@ -569,7 +566,7 @@ cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern,
     cdef Span name
     for index in range(count):
         work += LOOKUP_WORK
-        if not _shown(s, found[index], &name, pattern) or (type != NULL and entry_type(found[index]) != type[0]):
+        if not _shown(s, found[index], &name) or (type != NULL and entry_type(found[index]) != type[0]):
             continue
         work += name.len_bytes
         if pattern == NULL or (steps >= 0 and glob_matches_within(pattern[0], name, &steps)):
@@ -580,11 +577,9 @@ cdef int _collect(Session s, Entry **found, uint32_t count, const Span *pattern,
 
 
 # The keys that a search of a spread database 0 may list. None: it hides no whole database.
-cdef ScopeCounts _listed_keys(Session s, const Span *pattern):
+cdef ScopeCounts _listed_keys(Session s):
     scope = _scope_of(s) if s.key_prefix is None else None
-    if scope is None or (pattern != NULL and not layout_of(s).isolated and seeks_stored_names(span_bytes(pattern[0]))):
-        return None
-    return counts_of(scope)
+    return None if scope is None else counts_of(scope)
 
 
 # Whether most keys of this slot are hidden, and the others can be found without a walk.
@@ -639,7 +634,7 @@ cdef list _matching_names(Session s, Span pattern):
     cdef uint32_t count, index, _bucket
     cdef uint64_t cursor = 0
     cdef const Span *wanted = NULL if pattern.len_bytes == 1 and pattern.at[0] == 42 else &pattern
-    cdef ScopeCounts listed = _listed_keys(s, wanted)
+    cdef ScopeCounts listed = _listed_keys(s)
     names = []
     while True:
         if _is_passed(s, listed, cursor >> 32):
@@ -686,7 +681,7 @@ cdef int _scan(Session s) except -1:
 
     cdef const Span *pattern = NULL if scan.any_name else &scan.pattern
     cdef const int *type = NULL if scan.any_type else &wanted_type
-    cdef ScopeCounts listed = _listed_keys(s, pattern)
+    cdef ScopeCounts listed = _listed_keys(s)
     names = []
     while not scan.is_done:
         if _is_passed(s, listed, scan.cursor >> 32):
@@ -705,7 +700,7 @@ def scan_listed(Session s not None, uint64_t cursor, int64_t count, bytes text n
     cdef uint32_t gathered
     cdef Span pattern = span_of(<const char *> text, len(text))
     cdef const Span *wanted = NULL if text == b"*" else &pattern
-    cdef ScopeCounts listed = _listed_keys(s, wanted)
+    cdef ScopeCounts listed = _listed_keys(s)
     names = []
     while True:
         if _is_passed(s, listed, cursor >> 32):

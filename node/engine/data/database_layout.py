@@ -72,8 +72,8 @@ class DatabaseLayout:
     """
     Attributes:
         count: the number of databases. Those that are not in `spread` are whole.
-        isolated: database 0 refuses the stored names of whole databases. Otherwise it only leaves them out
-            of its listings and flushes.
+        isolated: the cluster has set `spread-databases`, or the port is `router-proxy-port`. Key patterns of
+            users then also apply to the names that clients use in a whole database.
         zero_is_own: `router-database` has put the client into a database that it takes for 0.
         reserved: a database that is changing its kind, and so may have keys in both places.
     """

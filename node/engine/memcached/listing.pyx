@@ -33,7 +33,7 @@ from node.engine.memory.span cimport span_bytes
 from node.engine.memory.table cimport GATHER_MAX
 from node.engine.structures.recency cimport HEAT_CLOCK, HEAT_TURNOVER, heat_idle
 
-from node.engine.requests.databases import is_listed
+from node.engine.requests.databases import hides
 
 cdef enum:
     CLASSES = 64
@@ -46,7 +46,7 @@ cdef bytes _line(MemcachedSession s, Entry *entry, bint detailed):
     cdef bytes name = span_bytes(entry_key(entry))
     cdef int64_t expiry_ms = entry_expiry_ms(entry), idle_ms = 0
     cdef Entry *copy
-    if not is_listed(s, name, b"*"):
+    if hides(s, name):
         return b""
     if not detailed:
         if name.split() != [name]:

@@ -7,6 +7,7 @@ PRIMARY_FAILED: str
 class Departures:
     """The closed clients of one pump that still have requests. See departures.pyx."""
 
+    has_other_routers: bool
     @property
     def count(self) -> int: ...
     def holds_resend(

@@ -8,9 +8,13 @@ A *leaver* is a client that has closed with requests under way. It may have time
        another router, and a dying server would have dropped the write too.
     3. Nothing more of a leaver is sent if the primary of one of its writes is out of reach, unless it has asked for no reply. Its client
        has probably timed out, and repeats. It keeps its place until its requests in flight return, because they may still run.
+    4. The same holds for a leaver that has waited in vain before it closed, if the cluster has other routers. Rule 1 cannot hold its
+       retry there. A client that sends and closes at once has not waited.
 
 A leaver waits only for earlier leavers, so the waits form no cycle.
 """
+
+from libc.stdint cimport int64_t
 
 from node.engine.memory.span cimport span_of
 from node.engine.proxy.backends cimport Backend
@@ -18,10 +22,16 @@ from node.engine.proxy.pipeline cimport ANSWERED, Request, whole_request
 from node.engine.proxy.request_keys cimport EVERY_DATABASE
 from node.engine.sockets.leaving cimport begins_with_pop, outlasts_close, wants_no_reply
 from node.engine.sockets.poller cimport EPOLLOUT
+from node.engine.sockets.tcp_state cimport TCP_CLOSE_WAIT, read_tcp_info, tcp_info
 
 from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
 from node.engine.sockets.leaving import asks_for_no_reply
 
+cdef enum:
+    GIVES_UP_MS = 80  # just below the shortest timeout that clients use
+    STANDSTILL_MS = 250  # between two reviews, which come every 100 ms
+
+cdef str GAVE_UP = "it has given up, and may have written again at another router"
 PRIMARY_FAILED = "it has left, and the primary of its writes has failed"
 cdef str OUT_OF_REACH = "it has left while the primary of its writes was out of reach"
 cdef str WITHDRAWN = "it has left while CLIENT PAUSE held it, or a rate limit or a closed client its blocking command"
@@ -128,7 +138,24 @@ cdef class Departures:
         self.leavers[client] = leaver
         for name in leaver.writes.names:
             self._by_name.setdefault(name, []).append(leaver)
+
+        if leaver.writes.names and self.may_have_gone_on(client) and _may_repeat_in(leaver, ((0, 16383),)):
+            return client.dismiss(GAVE_UP)
         return client.leave()
+
+    cdef bint may_have_gone_on(self, Pipeline client) except -1:
+        """Whether a client that has closed may have timed out, and retried at another router."""
+        cdef tcp_info info
+        if not self.has_other_routers:
+            return False
+        if client.tls == NULL and read_tcp_info(client.fd, &info) and info.tcpi_state == TCP_CLOSE_WAIT:
+            return <int64_t> info.tcpi_last_data_recv - <int64_t> info.tcpi_last_ack_recv >= GIVES_UP_MS
+
+        # The kernel does not keep the time of a reset, and TLS sends data with its close. So our own delay must tell.
+        cdef int64_t now_ms = client.engine.monotonic_ms
+        cdef int64_t held_ms = now_ms - min(client.waits_ms or now_ms, client.retry_ms or now_ms)
+        cdef bint has_stood_still = now_ms - self._reviewed_ms > STANDSTILL_MS or now_ms - self._resumed_ms < STANDSTILL_MS
+        return held_ms >= GIVES_UP_MS or has_stood_still
 
     cdef int remove(self, Pipeline client) except -1:
         """Call it for each client whose connection has ended."""
@@ -153,6 +180,10 @@ cdef class Departures:
     cdef int review(self) except -1:
         """Call it several times a second."""
         cdef Leaver leaver
+        if self._pump.engine.monotonic_ms - self._reviewed_ms > STANDSTILL_MS:
+            self._resumed_ms = self._pump.engine.monotonic_ms
+        self._reviewed_ms = self._pump.engine.monotonic_ms
+
         for leaver in list(self.leavers.values()):
             if _is_withdrawn(leaver.client):
                 self._pump.close(leaver.client, WITHDRAWN)

@@ -299,15 +299,25 @@ cdef class ProxyPump(Pump):
         if not self._reads_clients and isinstance(session, Client):
             events &= ~<uint32_t> EPOLLIN
             self._want(session, session.interest)
-        Pump._event(self, session, events)
         if events & EPOLLRDHUP and isinstance(session, Client):
-            self._take_close(<Client> session)
-            if session.fd >= 0:
-                self._want(session, session.interest)
+            self._on_client_close(<Client> session, events)
+        else:
+            Pump._event(self, session, events)
         if self._held.clients and session in self._held.clients:
             self._held.read_on(<Client> session)
         if 0 < self._budget_room_bytes < session.inbuf.used_bytes - session.in_at and isinstance(session, Backend):
             self._give_up_reply(session)
+        return 0
+
+    cdef int _on_client_close(self, Client client, uint32_t events) except -1:
+        if self.departures.may_have_gone_on(client):  # its last requests must not be forwarded before Departures has judged them
+            self._take_close(client)
+        if client.fd >= 0:
+            Pump._event(self, client, events)
+        if client.fd >= 0:
+            self._take_close(client)
+        if client.fd >= 0:
+            self._want(client, client.interest)
         return 0
 
     def close(self, Session session not None, str reason="", bytes last_output=None):

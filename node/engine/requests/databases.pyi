@@ -10,9 +10,6 @@ def read_refusal(call: Session) -> bytes | None:
 def hides(call: Session, name: bytes) -> bool:
     """Whether this stored name, or any name that begins with it, belongs to another database."""
 
-def is_listed(call: Session, name: bytes, pattern: bytes) -> bool:
-    """Whether a search of the session's database for this pattern considers this stored name."""
-
 def name_refusal(call: Session, name: bytes) -> bytes | None:
     """The error for a key that belongs to another database; otherwise None."""
 

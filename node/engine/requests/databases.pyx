@@ -4,8 +4,8 @@ A number has two places for keys (data/database_layout.py), and only one of them
 neither a cluster client nor a router with an outdated layout can store a key where nobody finds it. While a database changes its
 kind, both places refuse writes (node/cluster/spread_databases.py).
 
-Whole databases lie within the nodes' database 0. A session there neither lists nor flushes their keys. It reaches them by
-their stored names, unless the layout is isolated.
+Whole databases lie within the nodes' database 0. A session there neither lists nor flushes their keys, and is refused
+their stored names.
 """
 
 from dataclasses import replace
@@ -17,7 +17,7 @@ from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.registry cimport FLAG_ASKING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_PUBSUB, FLAG_WRITE
 
 from node.engine.data.database_layout import FlushScope
-from node.engine.structures.whole_databases import prefix_of, seeks_stored_names
+from node.engine.structures.whole_databases import prefix_of
 
 cdef bytes RESERVED = b"ERR this key name is reserved for database %d: select that database, or choose another name"
 
@@ -36,7 +36,7 @@ cdef object layout_of(Call call):
 
 
 cdef bint hides_keys(Call call) except -1:
-    return call.database == 0 and whole_database(call) < 0 and layout_of(call).isolated
+    return shares_database(call) and whole_database(call) < 0
 
 
 cdef bint is_foreign(Call call, Span name) except -1:
@@ -116,17 +116,6 @@ def read_refusal(Call call not None):
 def hides(Call call not None, bytes name not None):
     """Whether this stored name, or any name that begins with it, belongs to another database than the session's."""
     return is_foreign(call, span_of(<const char *> name, len(name)))
-
-
-def is_listed(Call call not None, bytes name not None, bytes pattern not None):
-    """Whether a search of the session's database for this pattern considers this stored name."""
-    cdef int number = named_database(span_of(<const char *> name, len(name)))
-    if number < 0 or call.database != 0 or whole_database(call) >= 0:
-        return True
-    layout = layout_of(call)
-    if not layout.is_prefixed(number):
-        return True
-    return not layout.isolated and (call.key_prefix is not None or seeks_stored_names(pattern))
 
 
 def name_refusal(Call call not None, bytes name not None):

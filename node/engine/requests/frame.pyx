@@ -35,7 +35,6 @@ from node.engine.requests.routers cimport is_router
 from node.engine.requests.leases cimport with_lease
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
 
-from node.engine.structures.whole_databases import home_of
 
 cdef enum:
     NOBODY = -1  # the id of a session without a client
@@ -71,6 +70,8 @@ cdef bytes _first_write_refusal(Frame frame, Command command):
 # The error for a script's command that would take this shard for the whole database; otherwise None.
 cdef bytes _partial_refusal(Session caller, Session session, Command command):
     cdef int slot
+    if command.name == "lastsave" and is_router(caller):  # only the router knows the other shards, and a drop-in's dump
+        return b"ERR 'lastsave' in a script does not work through a router: send it on its own"
     if not command.databases or not is_router(caller):
         return None
     if command.name != "flushall":
@@ -82,10 +83,6 @@ cdef bytes _partial_refusal(Session caller, Session session, Command command):
     for slot in range(16384):
         if 0 <= session.engine.slot_owner[slot] != session.engine.self_owner:
             return ONE_SHARD_ONLY % command.name.encode() + (OTHER_WAYS if command.flags & FLAG_WHOLE_DATABASE else b"")
-    if command.name == "flushdb" and session.database == 0 and caller.proxy_layout is None:  # a router of 0.7 or older
-        for number in range(1, session.engine.database_layout.count):
-            if session.keyspace.slot_size(0, home_of(number)):
-                return b"ERR 'flushdb' in a script might also empty the other databases: send it to the router on its own"
     return None
 
 

@@ -144,6 +144,14 @@ def announce_handover(sessions):
     _tell_routers(sessions, HANDOVER_NOTICE)
 
 
+def close_with_handover(pump):
+    """At the end of a node that leads no shard: the same last notice, to the routers that have got all its messages."""
+    cdef Session session
+    for session in list(pump.sessions.values()):
+        if _subscribes_for_router(session) and not session.output_pending_bytes:
+            pump.close(session, "the server is stopping", HANDOVER_NOTICE)
+
+
 def announce_takeover(sessions, long long rank):
     """Tells routers that our next messages follow those of another node (router/proxy/message_order.py).
 
@@ -153,10 +161,14 @@ def announce_takeover(sessions, long long rank):
     _tell_routers(sessions, b"%b%d\r\n" % (TAKEOVER_NOTICE, rank))
 
 
+cdef inline bint _subscribes_for_router(Session session) except -1:
+    return session.subscriptions is not None and not has_own_subscriptions(session)
+
+
 cdef int _tell_routers(object sessions, bytes notice) except -1:
     cdef Session session
     for session in sessions:
-        if session.subscriptions is not None and not has_own_subscriptions(session):
+        if _subscribes_for_router(session):
             session.push(_span(notice))
     return 0
 

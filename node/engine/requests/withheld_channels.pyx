@@ -3,7 +3,7 @@
 A node names the channels that it wants by their slots, with one byte for each slot.
 
     router                                   node
-    HELLO ROUTER SUBSCRIBERS ON-DEMAND  ->   the slots that it wants so far, or 0 if it wants all channels
+    HELLO ROUTER SUBSCRIBERS ON-DEMAND  ->   the slots that it wants so far, or 0 if it would never ask
                                         <-   PUBLISHES_NOTICE with more slots: a request would publish there, and waits
     their channels, and then TOLD       ->   the request runs. The router tells of each change in those slots from now on
 
@@ -93,9 +93,8 @@ cdef class WithheldChannels:
             self._foreign_count, self._wants_all = 0, False
             memset(self._wanted, False, SLOTS)
             memset(self._settled, False, SLOTS)
-        if self._wants_all:
-            return 0
-        self.routers[router] = 0
+        if not self._wants_all:
+            self.routers[router] = 0
         return self._wanted[:SLOTS]
 
     def note_answer(self, Session router not None):
@@ -114,7 +113,8 @@ cdef class WithheldChannels:
 
     def holds(self, Session session not None, str command not None):
         """Whether the request in argv needs channels that have yet to arrive. If so, its session is resumed later."""
-        if not self.routers:
+        # A router that connects later learns from the wanted slots that its subscribers may have missed a message.
+        if not self.routers and (command != "publish" or self.on_asked is None):
             return False
         if command == "publish":
             is_concerned = self._ask_for_channel(session.engine, session.argv[1])

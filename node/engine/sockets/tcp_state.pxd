@@ -1,5 +1,5 @@
 # What the kernel knows of a TCP connection.
-from libc.stdint cimport uint8_t
+from libc.stdint cimport uint8_t, uint32_t
 
 cdef extern from "sys/socket.h" nogil:
     int getsockopt(int fd, int level, int option, void *value, unsigned int *value_len)
@@ -22,6 +22,8 @@ cdef extern from "sys/ioctl.h" nogil:
 cdef extern from "netinet/tcp.h" nogil:
     struct tcp_info:
         uint8_t tcpi_state
+        uint32_t tcpi_last_data_recv  # milliseconds ago
+        uint32_t tcpi_last_ack_recv  # likewise. A close has one
     enum:
         SOL_TCP
         TCP_INFO

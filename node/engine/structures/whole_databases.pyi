@@ -9,6 +9,3 @@ def database_of(name: bytes) -> int:
 
 def may_begin_stored_name(beginning: bytes) -> bool:
     """Whether the stored name of a whole database's key can start with these bytes."""
-
-def seeks_stored_names(pattern: bytes) -> bool:
-    """Whether this glob spells out how stored names begin, as `{db1}:*` and `{db*` do."""

@@ -32,8 +32,3 @@ def database_of(bytes name not None):
 def may_begin_stored_name(bytes beginning not None):
     """Whether the stored name of a whole database's key can start with these bytes."""
     return _BEGINNING.fullmatch(beginning) is not None
-
-
-def seeks_stored_names(bytes pattern not None):
-    """Whether this glob spells out how stored names begin, as `{db1}:*` and `{db*` do. It may escape the brace."""
-    return pattern.startswith((b"{db", b"\\{db"))

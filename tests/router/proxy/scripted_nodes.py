@@ -9,6 +9,7 @@ from functools import partial
 import trio
 
 from client.ports import free_port
+from client.resp import encode_array
 from gossip.topology import ShardView
 from router.routes import redirections_of
 from router.server import build_parser, make_router
@@ -35,6 +36,7 @@ class Cluster:
         self.replies, self.received, self.frozen = {"a": [], "b": []}, [], set()
         self.ports, self._scopes = {}, {}
         self.commands, self._shard = {"a": [], "b": []}, ShardView("s")
+        self._ranges = []
 
     async def start(self, nursery, directory, *more):
         for name in "ab":
@@ -60,6 +62,9 @@ class Cluster:
                 command, reply = words[0].upper(), b"+OK\r\n"
                 if words == [b"HELLO", b"ROUTER", b"EPOCH"]:
                     reply = b"*3\r\n:%d\r\n:0\r\n*0\r\n" % self._shard.epoch
+                if words == [b"HELLO", b"ROUTER", b"SLOTS"]:
+                    bounds = [each for *pair, owner in self._ranges if owner == name for each in pair]
+                    reply = encode_array([b":%d\r\n" % each for each in (0, *bounds)])
                 if words == LOADING_QUESTION:  # it must use up no reply of the script
                     await stream.send_all(b"$11\r\nloading:0\r\n\r\n")
                     continue
@@ -76,6 +81,7 @@ class Cluster:
 
     def promote(self, name, *, by_plan=False, **facts):
         members = {name: {"host": "127.0.0.1", "port": self.ports[name], **facts}}
+        self._ranges = [(0, 16_383, name)]
         self.router.engine.set_owners([b"127.0.0.1:%d" % self.ports[name]])
         self.router.engine.set_slot_range(0, 16_383, 0)
         copies = name + self._shard.primary * by_plan
@@ -96,6 +102,7 @@ class Cluster:
             ports: other addresses.
         """
         members = {name: {"host": "127.0.0.1", "port": port} for name, port in (self.ports | ports).items()}
+        self._ranges = ranges
         slots = [(first, last, {"a": "s", "b": "t"}[name]) for first, last, name in ranges]
         topology = topology_of({"s": "a", "t": "b"}, slots, voters="a", **members)
         known = {name: each for name, each in topology.members.items() if name != unknown}

@@ -294,3 +294,31 @@ async def test_a_stuck_connection_outlasts_a_client_that_gives_up(cluster):
         await trio.to_thread.run_sync(lambda: b"jobs\r\n" in arrived)
         node.sendall(b"+OK\r\n:1\r\n")
         assert await cluster.outcome() == 1
+
+
+@pytest.mark.parametrize(
+    ("routers", "waits_s", "leave", "runs"),
+    [
+        (2, TIMEOUT_S, close, False), (2, 2 * TIMEOUT_S, reset, False),
+        (2, 0, close, True), (1, TIMEOUT_S, close, True),
+    ],
+    ids=["timed out", "timed out with a reset", "sends and closes", "no other router"],
+)  # fmt: skip
+@pytest.mark.parametrize("kind", ["plain", "transaction", "memcached"])
+async def test_a_stalled_router_drops_a_write_that_may_have_been_retried(
+    cluster, kind, routers, waits_s, leave, runs
+):
+    cluster.router.pump.departures.has_other_routers = routers > 1
+    sock, session = await connected(cluster, kind)
+    cluster.received.clear()
+    if kind == "memcached":
+        cluster.replies["a"] = [b"$8\r\nSTORED\r\n\r\n"]
+
+    sock.sendall(encoded(kind))
+    time.sleep(waits_s)  # noqa: ASYNC251 - the router stands still
+    leave(sock)
+    await until(lambda: session.fd < 0)
+
+    await cluster.send("EXISTS k")  # behind all that was sent for the client
+    await cluster.outcome()
+    assert bool(cluster.received) == runs

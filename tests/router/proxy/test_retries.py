@@ -213,7 +213,10 @@ async def test_each_primary_gets_a_command_for_all_while_slots_move(cluster, mon
     cluster.replies["a"].clear()
     cluster.share([(0, 0, "b"), (1, 8_000, "a"), (8_001, 16_383, "b")])
     await cluster.outcome()
-    assert (len(cluster.commands["a"]) - refused, len(cluster.commands["b"])) == (1, 1)
+    asked = (len(cluster.commands["a"]) - refused, len(cluster.commands["b"]))
+    assert asked == (
+        (1, 1) if line == "FUNCTION FLUSH" else (2, 2)
+    )  # slot 0 was at neither in the first round
 
 
 HALVES = [(0, 8_000, "a"), (8_001, 16_383, "b")]
@@ -249,7 +252,6 @@ async def test_a_command_for_all_waits_until_a_shards_primary_is_known(cluster):
     assert (await cluster.outcome(), cluster.received) == (2, ["b", "a"])
 
 
-@pytest.mark.known_failure("a command for all primaries does not follow the slots", match="^b was asked [02]")
 @pytest.mark.parametrize(
     ("before", "after"),
     [([(0, 16_383, "a")], HALVES), (HALVES, [(0, 16_383, "b")])],
@@ -265,7 +267,7 @@ async def test_keys_are_counted_once_while_a_shard_appears_or_empties(cluster, b
     cluster.share(after)
     if after == HALVES:
         cluster.replies["a"].clear()
-    assert await cluster.outcome() == len(after), f"b was asked {len(cluster.commands['b'])} times"
+    assert await cluster.outcome() == len(after)  # each node counts 1
 
 
 async def test_a_request_waits_for_a_dead_node_for_the_whole_timeout(cluster):
