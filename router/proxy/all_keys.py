@@ -87,7 +87,7 @@ async def _ask_once(retries: Retries, links: NodeConnections, request: bytes) ->
 
 @lru_cache(maxsize=1)
 def _cover_each_slot_once(holdings: Holdings) -> bool:
-    if any(each.startswith((b"-ERR syntax", b"+")) for each in holdings):  # a node of 0.12 cannot tell
+    if any(each.startswith(b"-ERR syntax error") for each in holdings):  # a node of 0.12 cannot tell
         return True
     if not all(each.startswith(b"*") for each in holdings):
         return False

@@ -60,6 +60,7 @@ def test_keys_are_listed_and_counted_once(cluster, proxy, move):
         moves.result()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("move", [move_at_once, move_by_key])
 @pytest.mark.parametrize("flush", ["FLUSHALL", "FLUSHDB"])
 def test_a_flush_leaves_no_key(cluster, proxy, move, flush):
@@ -79,14 +80,3 @@ def test_a_flush_of_several_shards_is_refused_in_a_transaction(cluster, proxy):
     with pytest.raises(ResponseError, match="inside MULTI does not work"):
         cluster.node(cluster.proxy_port, db=1).pipeline().flushall().execute()
     assert proxy.dbsize() == len(KEYS)
-
-
-def test_no_client_of_database_0_reaches_a_whole_one(cluster):
-    whole = cluster.node(cluster.proxy_port, db=1)
-    whole.set("a", "of database 1")
-    with cluster.client() as client:
-        for line in ("SET {db1}:a other", "GET {db1}:a", "DEL {db1}:a"):
-            with pytest.raises(ResponseError, match="reserved for database 1"):
-                client.execute_command(*line.split())
-        assert client.keys("{db*", target_nodes="primaries") == []
-    assert whole.get("a") == b"of database 1"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from redis import ResponseError
 
 from tests.cluster.access import open_socket
 from tests.cluster.asking import ask, last
@@ -96,10 +97,13 @@ def test_a_scan_takes_no_steps_for_the_keys_of_a_whole_database(cluster, command
     assert steps < 10
 
 
-def test_a_program_may_use_stored_names_except_at_the_port_for_plain_clients(cluster):
+def test_no_port_gives_database_0_the_stored_names(cluster):
     with cluster.client(cluster.port) as client:
-        assert client.rpush("{db1}:queue", "d") == 4
-        assert sorted(client.scan_iter("{db1}:*")) == [b"{db1}:job", b"{db1}:queue"]
-    assert ask(cluster.router_port, "GET {db1}:job|KEYS \\{db1\\}:j*") == ["1", ["{db1}:job"]]
-    assert scanned(cluster.router_port, "CLUSTERSCAN", "{db1}:j*") == ["{db1}:job"]
-    assert last(cluster.proxy_port, "KEYS {db1}:*") == []
+        with pytest.raises(ResponseError, match="reserved for database 1"):
+            client.rpush("{db1}:queue", "d")
+        assert list(client.scan_iter("{db1}:*")) == []
+
+    for port in (cluster.router_port, cluster.proxy_port):
+        refusal, names = ask(port, "GET {db1}:job|KEYS \\{db1\\}:j*")
+        assert ("reserved for database 1" in refusal, names) == (True, [])
+        assert scanned(port, "CLUSTERSCAN", "{db1}:j*") == []

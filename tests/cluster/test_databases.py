@@ -66,7 +66,7 @@ def test_the_proxy_offers_the_nodes_databases_and_prefix_databases_beyond(ports)
     assert ask(router, "SELECT 1|MSET a 1 b 2|DBSIZE|MOVE a 2|SELECT 0|DBSIZE")[2:] == [2, 1, "OK", 0]
     assert (last(first, "SELECT 1|GET b"), last(second, "SELECT 2|GET a")) == ("2", "1")
     assert last(router, "SELECT 3|SET a 3|RENAME a b|MOVE b 1").endswith("out of a whole database")
-    assert last(router, "GET {db3}:b") == "3"
+    assert last(router, "SELECT 3|GET b") == "3"
     assert last(router, "FLUSHDB|SELECT 1|FLUSHDB|DBSIZE") == 0
     assert ask(router, "SELECT 2|KEYS *|SELECT 3|KEYS *")[1::2] == [["a"], ["b"]]
 

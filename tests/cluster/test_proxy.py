@@ -337,7 +337,7 @@ def test_a_database_of_its_own_is_like_one_server(cluster: LocalCluster, client:
     assert queues.brpop(["queue:other", "queue:mail"], 5) == ("queue:mail", "8")
     assert queues.eval(EMPTY, 1, "queue:mail") == 1
     assert queues.keys() == ["queues"]
-    assert (client.keys(), client.keys("{db1}*")) == ([], ["{db1}:queues"])
+    assert (client.keys(), client.keys("{db1}*")) == ([], [])
 
 
 def test_each_database_is_emptied_for_itself(cluster: LocalCluster, client: redis.Redis) -> None:

@@ -52,7 +52,7 @@ def test_clients_start_in_the_database_of_the_router(cluster: LocalCluster) -> N
         for _ in range(2):
             assert [say("SET a 1"), say("RENAME a b")] == [OK, OK]
             assert [say(line) for line in ("MULTI", "SELECT 2", "GET b", "EXEC")][-1].endswith(b"\r\n1\r\n")
-            assert [say("SELECT 0"), say("EXISTS b"), say("EXISTS {db2}:b")] == [OK, b":0\r\n", b":1\r\n"]
+            assert [say("SELECT 0"), say("EXISTS b")] == [OK, b":0\r\n"]
             assert [say("RESET"), say("GET b")[:7], say(f"AUTH {PASSWORD}")] == [
                 b"+RESET\r\n",
                 b"-NOAUTH",

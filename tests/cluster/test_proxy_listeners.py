@@ -290,13 +290,12 @@ def test_a_client_that_has_not_selected_takes_the_routers_database_for_zero(play
 
 
 @pytest.mark.parametrize("layout", ["router-database"], indirect=True)
-def test_a_client_at_a_node_is_still_told_of_the_stored_name(connect, cluster, port):
-    reader, listener, confined = (connect(cluster.port) for _ in range(3))
-    assert [reader("CLIENT TRACKING ON"), reader("GET {db1}:app:s")] == [b"+OK\r\n", b"_\r\n"]
-    listener("CLIENT TRACKING ON BCAST PREFIX {db1}:")
+def test_a_client_at_a_node_is_told_of_a_whole_database_only_within_it(connect, cluster, port):
+    outside, confined = connect(cluster.port), connect(cluster.port)
+    outside("CLIENT TRACKING ON BCAST PREFIX {db1}:")
     confined("CLIENT PREFIX {db1}:app:")
     confined("CLIENT TRACKING ON BCAST")
 
     connect(port)("SET app:s 1")
-    told = [ReplyParser().feed(b"*" + each.take_pushes(1)[0][1:]) for each in (reader, listener, confined)]
-    assert told == [[[b"invalidate", [name]]] for name in (b"{db1}:app:s", b"{db1}:app:s", b"s")]
+    assert ReplyParser().feed(b"*" + confined.take_pushes(1)[0][1:]) == [[b"invalidate", [b"s"]]]
+    assert (outside("PING"), outside.take_pushes(0)) == (b"+PONG\r\n", [])

@@ -78,8 +78,18 @@ def connect(cluster):
 @pytest.fixture
 def say(connect):
     made = connect()
-    assert [made("FLUSHALL"), made("MSET a 1 b 1 {db1}:a 1")] == [OK, OK]
+    lines = ("FLUSHALL", "SELECT 1", "SET a 1", "SELECT 0", "MSET a 1 b 1")
+    assert [made(line) for line in lines] == [OK] * len(lines)
     return made
+
+
+def values_of(say):
+    """What the fixture `say` has set: a and b of database 0, and a of database 1."""
+    found = []
+    for number, keys in ((1, "a"), (0, "a b")):
+        assert say(f"SELECT {number}") == OK
+        found = say.value(f"MGET {keys}") + found
+    return found
 
 
 def test_each_command_without_keys_has_a_rule(say):
@@ -114,7 +124,7 @@ def test_the_router_refuses_what_a_node_refuses_and_changes_nothing(say, connect
             ):
                 refused += 1
                 assert connect().wire.call(*words).startswith(b"-"), words
-                assert (say.value("MGET a b {db1}:a"), say.value("DBSIZE")) == ([b"1"] * 3, 2), words
+                assert (values_of(say), say.value("DBSIZE")) == ([b"1"] * 3, 2), words
     assert refused > 100
 
 
@@ -141,7 +151,7 @@ def test_a_script_does_not_take_one_shard_for_the_database(cluster, say, connect
     script = f"return redis.call({call})"
     assert b"one shard only" in say("EVAL", script, "0")
     assert (b"use a whole database" in say("EVAL", script, "1", "a")) == ("FLUSHALL" not in call)
-    assert say.value("EXISTS a b {db1}:a") == 3
+    assert values_of(say) == [b"1"] * 3
     assert say("SELECT 1") == OK
     assert say("EVAL", script, "0").startswith(b"-") == ("FLUSHALL" in call)
     assert not connect(cluster.port)("EVAL", script, "0").startswith(b"-")
@@ -562,7 +572,7 @@ def test_a_transaction_after_client_caching_follows_a_key_that_has_moved(cluster
 def test_flushdb_empties_just_its_database_while_a_slot_moves(cluster, say, connect, key, database, left):
     with half_moved(cluster, connect, key):
         assert [say(line) for line in (f"SELECT {database}", "FLUSHDB", "SELECT 0")] == [OK] * 3
-        assert say.value("MGET a b {db1}:a") == left
+        assert values_of(say) == left
 
 
 def test_a_key_that_has_arrived_is_redirected_while_migrate_deletes_another(cluster, say, connect):
@@ -587,9 +597,9 @@ def test_a_key_that_has_arrived_is_redirected_while_migrate_deletes_another(clus
 
 
 def test_flushdb_spares_only_the_databases_that_exist(say):
-    assert [say("MSET {db15}:k v {db16}:k v"), say("FLUSHDB")] == [OK, OK]
-    assert sorted(say.value("KEYS {db*")) == [b"{db15}:k", b"{db1}:a"]
-    assert say.value("DBSIZE") == 0
+    assert [say(line) for line in ("SELECT 15", "SET k v", "SELECT 0", "SET {db16}:k v", "FLUSHDB")] == [OK] * 5
+    assert say.value("EXISTS {db16}:k") == say.value("DBSIZE") == 0
+    assert [say("SELECT 15"), say.value("KEYS *")] == [OK, [b"k"]]
 
 
 @pytest.mark.parametrize("setup", ["HELLO 2", "HELLO 3", "SELECT 1", None], ids=lambda line: line or "moved")
@@ -597,7 +607,7 @@ def test_a_resent_stream_read_skips_no_entry(cluster, say, connect, setup):
     for line in (setup or "PING", "XADD {s}a 1-0 f v", "XADD {s}a 2-0 f v", "XDEL {s}a 2-0"):
         say(line)
     keys, ids = ("{s}a {s}b {s}c", "$ $ 4") if setup else ("{s}a", "$")
-    prefix, nodes = "{db1}:" * (setup == "SELECT 1"), list(map(connect, cluster.ports))
+    nodes = list(map(connect, cluster.ports))
     blocked = re.compile(rb"\bid=(\d+) .* flags=\w*b.* cmd=xread ")
     with nullcontext() if setup else half_moved(cluster, connect, keys):
         say.send(f"XREAD BLOCK 10000 STREAMS {keys} {ids}")
@@ -605,7 +615,9 @@ def test_a_resent_stream_read_skips_no_entry(cluster, say, connect, setup):
             lambda: [(node, int(found)) for node in nodes for found in blocked.findall(node("CLIENT LIST"))],
             "the waiting read",
         )
-        adds = [f"XADD {prefix}{key} 5-0 f v" for key in keys.split()]
+        adds = [f"XADD {key} 5-0 f v" for key in keys.split()]
+        if setup == "SELECT 1":
+            node("CLIENT PREFIX {db1}:")
         for line in ("ASKING", "MULTI", f"CLIENT KILL ID {number}", *adds):
             node(line)
         assert node.value("EXEC") == [1] + [b"5-0"] * len(adds)

@@ -93,14 +93,6 @@ def test_a_slot_on_the_move_sends_for_what_is_not_here(cluster: LocalCluster) ->
     assert raw(source.port, f"GET {tag}gone", f"DEL {key}") == ["$-1", ":1"]
 
 
-@pytest.mark.parametrize("words", ["DBSIZE", "FLUSHALL", "SCAN 0", "RANDOMKEY", "KEYS *"])
-def test_the_router_has_no_data_and_says_where_it_is(cluster: LocalCluster, words: str) -> None:
-    reply = raw(cluster.router_port, words)[0]
-    assert reply.startswith("-ERR ")
-    assert "router" in reply
-    assert "primar" in reply
-
-
 def test_the_router_says_what_it_is(cluster: LocalCluster) -> None:
     router = cluster.node(cluster.router_port)
     info = router.info()

@@ -5,6 +5,9 @@ from node.engine.proxy.pipeline cimport Pipeline
 from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.sockets.pump cimport Pump
 
+cdef enum:
+    GIVES_UP_MS = 80  # just below the shortest timeout that clients use
+
 
 cdef class Leaver:
     cdef Pipeline client

@@ -28,7 +28,6 @@ from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
 from node.engine.sockets.leaving import asks_for_no_reply
 
 cdef enum:
-    GIVES_UP_MS = 80  # just below the shortest timeout that clients use
     STANDSTILL_MS = 250  # between two reviews, which come every 100 ms
 
 cdef str GAVE_UP = "it has given up, and may have written again at another router"

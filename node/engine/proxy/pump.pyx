@@ -14,7 +14,7 @@ from posix.unistd cimport dup
 
 from node.engine.proxy.backends cimport PendingRequest, Backend
 from node.engine.proxy.client_census cimport ClientCensus
-from node.engine.proxy.departures cimport Departures
+from node.engine.proxy.departures cimport GIVES_UP_MS, Departures
 from node.engine.proxy.held_input cimport HeldInput
 from node.engine.proxy.tcp_relay cimport Carried, CarriedNode
 from node.engine.sockets.tcp_state cimport (
@@ -36,6 +36,7 @@ from node.engine.sockets.connections cimport Connections
 from node.engine.sockets.inflow cimport Inflow
 from node.engine.sockets.poller cimport EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLRDHUP
 from node.engine.sockets.pump cimport Pump
+from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 
 from node.engine.proxy.departures import PRIMARY_FAILED
 from node.engine.requests.rate_limits import is_dead_flood
@@ -44,6 +45,7 @@ from node.engine.requests.reply import CLOSED_BY_PEER, RESET_BY_PEER
 cdef enum:
     DISMISSAL_MS = 1000  # how long a dismissed client's requests may take
     LAST_REPLIES_MS = 5000  # and how long it may then take to read its replies
+    TURN_MS = 20  # longer than a turn takes
 
 
 def has_closed(int fd):
@@ -85,6 +87,17 @@ cdef inline bint _has_got_all(Session session) except -1:
     return client is not None and client.is_dismissed and not client.is_gone and client.out.used_bytes == client.out_sent
 
 
+cdef set _clients_with_unsent(Backend backend):
+    cdef set clients = set()
+    cdef PendingRequest *pending
+    cdef uint64_t number
+    for number in range(backend.first, backend.next):
+        pending = &backend.pending[number & (backend.room - 1)]
+        if pending.end_bytes > backend.output_bytes and pending.who != NULL and not pending.calls:
+            clients.add(<object> <PyObject *> pending.who)
+    return clients
+
+
 cdef class ProxyPump(Pump):
     cdef public int64_t descriptors_max  # for clients, and for the node connections that each serve one of them
     cdef public object on_hang_up  # callable(fd) that takes over the socket of each closed client; None: it is closed
@@ -95,6 +108,8 @@ cdef class ProxyPump(Pump):
     cdef Py_ssize_t _node_count  # the sessions that lead to a node
     cdef bint _reads_clients
     cdef list _suspended  # the listeners that refuse connections for now
+    cdef int64_t _sent_ms  # the last send to a node, beside other routers
+    cdef int64_t _doubted_until_ms  # the end of the turn that has followed a pause in those sends
 
     def __cinit__(self):
         self.census = ClientCensus()
@@ -354,7 +369,27 @@ cdef class ProxyPump(Pump):
                 session.out_sent = session.out.used_bytes
             elif (<Client> session).is_corked and not session.closing and not session.flooded:
                 return 0
+        elif self.departures.has_other_routers and isinstance(session, Backend) and self._withdraws_late(<Backend> session):
+            self.close(session, "it has the unsent write of a client that has given up")  # the other requests are sent anew
+            return 0
         return Pump._send(self, session)
+
+    cdef bint _withdraws_late(self, Backend backend) except -1:
+        """Whether a stall in the middle of a turn has left the write of a client that has gone on in this output."""
+        cdef int64_t now_ms = clock_us(CLOCK_BOOTTIME) // 1000
+        if now_ms - self._sent_ms >= GIVES_UP_MS:
+            self._doubted_until_ms = now_ms + TURN_MS
+        self._sent_ms = now_ms
+        if now_ms > self._doubted_until_ms:
+            return False
+
+        cdef Client client
+        for client in _clients_with_unsent(backend):
+            if is_closed(client.fd) and self.departures.may_have_gone_on(client):
+                self._take_close(client)
+                if client.is_dismissed:
+                    return True
+        return False
 
     def may_idle(self, Session session not None):
         """The nodes time the clients that are relayed to them."""

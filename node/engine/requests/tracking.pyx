@@ -56,7 +56,9 @@ cdef bint _knows_whole(Session session, int number) except -1:
 cdef bint _hears(Session session, int whole, bint is_stored_name) except -1:
     if not _knows_whole(session, whole):
         return is_stored_name
-    return not is_stored_name
+    if not is_stored_name:
+        return True
+    return not _is_in_whole(session) and session.key_prefix is not None
 
 
 # The names among the entries of `Tracking.changed` that this client is told of, each once.

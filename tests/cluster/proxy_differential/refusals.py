@@ -58,11 +58,12 @@ REFUSALS = (
         ANYWHERE,
         "does not work through a router|this is a router",
     ),
+    Refusal("`LASTSAVE` in a script", "lastsave", (IN_SCRIPT,), "does not work through a router"),
     Refusal(
-        "with several shards: `FLUSHALL` in a script",
+        "with several shards: `FLUSHALL` in a script or in `MULTI`",
         "flushall",
-        (IN_SCRIPT,),
-        "one shard only",
+        (IN_SCRIPT, IN_MULTI),
+        f"one shard only|{NOT_IN_MULTI}",
         needs_shards=True,
     ),
     Refusal(

@@ -308,15 +308,15 @@ async def test_the_figures_of_stand_alone_nodes_add_up_and_a_replica_is_refused(
 
 
 @pytest.mark.parametrize(
-    ("glob", "database", "left"),
-    [(b"*", 0, "{db1}:k {db2}:k"), (b"*", 1, "k {db2}:k"), (b"{db2}*", 0, "k {db1}:k")],
+    ("glob", "database", "left"), [(b"*", 0, [0, 1, 1]), (b"*", 1, [1, 0, 1]), (b"{db2}*", 0, [1, 1, 1])]
 )
 async def test_a_whole_database_is_apart_from_database_0(nursery, tmp_path, glob, database, left):
     ours = await start_ours(nursery, tmp_path, 1)
-    await pipeline(ours.address, "SET k v", "SET {db1}:k v", "SET {db2}:k v")
+    selections = ("SELECT 0", "CLIENT PREFIX {db1}:", "CLIENT PREFIX {db2}:")
+    for each in selections:
+        await pipeline(ours.address, each, "SET k v")
     await Watched(glob, database).delete(ours.address)
-    own, stored = await pipeline(ours.address, "KEYS *", "KEYS {db*")
-    assert sorted(own + stored) == left.encode().split()
+    assert [(await pipeline(ours.address, each, "EXISTS k"))[-1] for each in selections] == left
 
 
 async def test_a_database_that_does_not_exist_is_refused(nursery, tmp_path):

@@ -195,7 +195,10 @@ def test_a_flush_beside_a_whole_database_keeps_the_pieces_of_a_move_small(seed: 
     source, target = engine(b"a" * 16), engine(b"b" * 16)
     source.set_database_layout(DatabaseLayout(16, frozenset({0})))
     client = Session(source)
-    for name in ("{db1}:job", *range(FEW_KEYS + seed % 2)):
+    whole = Session(source)
+    whole.prefix = b"{db1}:"
+    assert whole.feed(encode_command("SET", "job", "v" * 1_000)) == b"+OK\r\n"
+    for name in range(FEW_KEYS + seed % 2):
         client.feed(encode_command("SET", name, "v" * 1_000))
     slots = sorted({*rng.sample(SLOTS, 8_000), source.keyspace.slot_of(b"db1")})
     offset = source.effects.offset

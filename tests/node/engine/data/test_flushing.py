@@ -367,4 +367,4 @@ def test_a_search_of_the_spread_database_passes_the_whole_ones(cluster, neighbou
     ones = [each for each in own if each.endswith(b"k1")]
     assert sorted(scan_all(node, b"MATCH", b"*k1")[0]) == sorted(node.ask(0, b"KEYS", b"*k1")) == ones
     assert scan_all(node, b"TYPE", b"list")[0] == []
-    assert len(node.ask(0, b"KEYS", b"{db2}:*")) == 2_000  # it asks for stored names
+    assert node.ask(0, b"KEYS", b"{db2}:*") == []
