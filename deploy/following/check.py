@@ -288,18 +288,6 @@ async def _access(source: Layout) -> AsyncIterator[Finding]:
                     yield Finding(
                         "the source's search indexes are not copied: create them again", name="search"
                     )
-            case [b"name", b"ReJSON", *_] if product(source.primaries[0])[0] == "Redis":
-                yield Finding(
-                    "the source has RedisJSON: a few JSON writes have another effect here, such as JSON.SET"
-                    " on a key with a TTL (docs/reference/data-types.md). Pause such writes until the switch",
-                    name="json",
-                )
-            case [b"name", b"json", *_] if product(source.primaries[0])[0] == "Valkey":
-                yield Finding(
-                    "the source has valkey-json: a few JSON writes have another effect here, such as those"
-                    " with a filter (docs/use/json.md). Pause such writes until the switch",
-                    name="json",
-                )
             case [b"name", bytes(name), *_] if name not in copied:
                 text = name.decode(errors="replace")
                 yield Finding(

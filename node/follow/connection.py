@@ -78,6 +78,12 @@ class SourceClient:
         major = info_fields(reply).get("valkey_version", "").partition(".")[0]
         return major.isdecimal() and int(major) >= 8
 
+    async def has_redisjson(self, pipe: Pipe) -> bool:
+        """Whether the server's JSON commands are those of RedisJSON. Grapevine only lists that module."""
+        server, modules = await self.ask(pipe, ("INFO", "server"), ("INFO", "modules"))
+        is_ours = "grapevine_version" in info_fields(server)
+        return not is_ours and "module:name=ReJSON," in _text(modules, "INFO")
+
     async def report(self, pipe: Pipe, address: Address, *, cluster: bool = False) -> Report:
         """Polls a server. `cluster`: it is known to be in cluster mode, which saves a round trip."""
         asked = self._manager.now_ms(), self._manager.unix_ms()

@@ -1,47 +1,47 @@
 """The JSON.* commands, with the replies and error texts of RedisJSON.
 
 A write is replicated only if it changed the document, and in a form that valkey-json reads in the same way (effects.pyx).
-A stream or a log may come from valkey-json, so it is refused nothing that module accepts, and loses no key by RedisJSON's rules.
+The writes of a stream or a log have valkey-json's meaning (replay.pyx), except those of a followed RedisJSON.
 """
 
 from libc.math cimport isinf
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uintptr_t
 from libc.stdlib cimport qsort
 
-from node.engine.commands.common cimport effect_delete
 from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.entries cimport lift_guard, require_fit
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE
 from node.engine.json.documents cimport put_block, put_document
 from node.engine.json.stored cimport block_of, document_of
-from node.engine.json.edits cimport Editor, Piece
+from node.engine.json.edits cimport Editor, Piece, element_at
 from node.engine.json.effects cimport (
-    AS_COMMAND, AS_REMOVAL, AS_RESULT, commit_and_replicate, replicate_document, replicate_stored, writes_effects,
+    AS_COMMAND, AS_REMOVAL, AS_RESULT, commit_and_replicate, replicate_deletion, replicate_document, replicate_stored,
+    writes_effects,
 )
 from node.engine.json.layout cimport (
     ARRAY, BOOLEAN, DOCUMENT_BYTES_MAX, HEAD_BYTES_MAX, NULL_KIND, NUMBER, OBJECT, STRING, TAG_FALSE, TAG_NULL, TAG_TRUE,
     after, content_of, count_of, kind_of, skip, write_head,
 )
 from node.engine.json.paths cimport ABSENT, READ, UPDATE, UPSERT, Match, match_at, values_equal
+from node.engine.json.replay cimport calculate_matches, clear_matches, merge_matches, remove_matches, trim_matches
 from node.engine.json.request cimport (
     NO_PATH, Request, begin_get, count_texts, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse,
     set_limits, span_in,
 )
-from node.engine.json.text cimport double_of, is_integer, put_double, put_scalar, refuse_depth, refuse_size
+from node.engine.json.text cimport (
+    EXACT, OVERFLOWS, double_of, is_integer, put_double, put_exact_result, put_scalar, refuse_depth, refuse_size,
+)
 from node.engine.memory.alloc cimport Heap, heap_admits
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
 from node.engine.memory.checkpoints cimport CHECK_WORK, ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport TYPE_JSON, Entry, entry_expiry_ms, entry_type, is_compressed
-from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_is, span_of, span_to_int64
+from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
 from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 
+from node.engine.requests.followed_stream import REDISJSON_NOTE
 from node.engine.requests.reply import CommandError
-
-cdef extern from *:
-    bint __builtin_add_overflow(int64_t a, int64_t b, int64_t *result)
-    bint __builtin_mul_overflow(int64_t a, int64_t b, int64_t *result)
 
 cdef enum:
     STEPPED_TEXT_BYTES_MIN = 131072
@@ -69,6 +69,8 @@ cdef int _run(Session s, handler_fn handler) except -1:
     cdef Py_ssize_t mark = s.out.used_bytes
     spare = None
     r.memory.never_refused = s.apply_stream
+    r.path.is_replayed = r.parser.keeps_spelling = s.apply_stream and not (s.notes is not None and REDISJSON_NOTE in s.notes)
+    r.parser.has_respelled = False
     try:
         handler(s, r)
     except CommandError as error:
@@ -181,7 +183,7 @@ cdef int _parse(Session s, Request r, int first, int count) except -1:
             checkpoint(CHECK_WORK)
         checkpoint(LOOKUP_WORK + s.argv[index].len_bytes)
         r.depth = max(r.depth, r.parser.depth)
-    r.operand, r.value_count = r.parser.out.data, count
+    r.operand, r.value_index, r.value_count = r.parser.out.data, first, count
     return 0
 
 
@@ -317,14 +319,16 @@ cdef int _check_depth(Request r, uint32_t depth) except -1:
     return refuse_depth() if <int64_t> depth + r.depth > r.parser.depth_max else 0
 
 
-# Keeps the matches that are present, or else the members to add. Only a static path adds one.
-cdef int _choose_targets(Session s, Request r, bint only_new) except -1:
+# Keeps the matches that are present, or else the members to add. Only a static path adds one. A stream's write takes them all.
+cdef int _choose_targets(Request r, bint only_new) except -1:
     cdef Py_ssize_t index, kept = 0
     cdef bint present = _has_match(r, True)
+    if r.path.is_replayed:
+        return 0
     if only_new or not present:
-        if not r.path.is_static and not s.apply_stream:
+        if not r.path.is_static:
             refuse("Err wrong static path")
-        if r.path.ends_with_index and not present and not s.apply_stream:
+        if r.path.ends_with_index and not present:
             refuse("ERR array index out of range")
 
     for index in range(r.path.count):
@@ -371,19 +375,23 @@ cdef bint _has_match(Request r, bint present) noexcept:
 
 # A client's write at the root keeps the key's expiry. In a stream it does not, as in valkey-json: our primary sends the expiry too.
 # EXPIRY_KEEP would keep the old value's tags as well.
-cdef inline int64_t _root_expiry(Session s, Request r) noexcept:
-    return EXPIRY_NONE if s.apply_stream or r.entry == NULL else entry_expiry_ms(r.entry)
+cdef inline int64_t _root_expiry(Request r) noexcept:
+    return EXPIRY_NONE if r.path.is_replayed or r.entry == NULL else entry_expiry_ms(r.entry)
 
 
 # Stores the parsed argv[3] as the whole document.
 cdef int _set_root(Session s, Request r) except -1:
     s.reply_ok()
     if r.result is None:
-        put_document(s.keyspace, s.database, &r.key, _filled(&r.parser.out), _root_expiry(s, r))
+        put_document(s.keyspace, s.database, &r.key, _filled(&r.parser.out), _root_expiry(r))
     else:
-        put_block(s.keyspace, s.database, &r.key, r.result.block, _root_expiry(s, r))
+        put_block(s.keyspace, s.database, &r.key, r.result.block, _root_expiry(r))
     s.changed(1)
-    return replicate_document(s, &r.key, s.argv[3]) if writes_effects(s) else 0
+    if not writes_effects(s, r):
+        return 0
+    if r.parser.has_respelled:
+        return replicate_stored(s, r, &r.key, document_of(s.keyspace.find(s.database, &r.key)).at)
+    return replicate_document(s, &r.key, s.argv[3])
 
 
 cdef int _set(Session s, Request r) except -1:
@@ -409,7 +417,7 @@ cdef int _set(Session s, Request r) except -1:
 
     _select(r, UPDATE if xx else UPSERT)
     if not xx:
-        _choose_targets(s, r, nx)
+        _choose_targets(r, nx)
     if r.path.count == 0:
         return s.reply_null()
     s.reply_ok()
@@ -437,7 +445,7 @@ cdef int _mset(Session s, Request r) except -1:
     cdef bytes name, copy
     cdef Heap *heap = s.keyspace.store.heap
     cdef size_t need_bytes = 0
-    cdef bint is_portable = True
+    cdef bint is_portable = not s.apply_stream  # nobody passes on a followed RedisJSON's command
     cdef int index
     _check_arity(s, s.argc % 3 == 1)
     for index in range(1, s.argc, 3):
@@ -452,11 +460,11 @@ cdef int _mset(Session s, Request r) except -1:
         _parse(s, r, index + 2, 1)
         if r.path.first == 0:
             r.memory.add(r.parser.out.used_bytes)
-            copies[name], expiries[name] = span_bytes(_filled(&r.parser.out)), _root_expiry(s, r)
+            copies[name], expiries[name] = span_bytes(_filled(&r.parser.out)), _root_expiry(r)
             is_portable &= expiries[name] == EXPIRY_NONE
             continue
         _select(r, UPSERT)
-        _choose_targets(s, r, False)
+        _choose_targets(r, False)
         is_portable &= r.path.is_portable and r.path.count > 0
         _upsert(r, False)
         if _plan(s, r):
@@ -478,7 +486,7 @@ cdef int _mset(Session s, Request r) except -1:
         r.key = s.keyspace.locate(span_in(name))
         put_document(s.keyspace, s.database, &r.key, span_in(copy), expiries.get(name, EXPIRY_KEEP))
         s.changed(1)
-    return _replicate_copies(s, r, copies) if writes_effects(s) and not is_portable else 0
+    return _replicate_copies(s, r, copies) if writes_effects(s, r) and (r.parser.has_respelled or not is_portable) else 0
 
 
 cdef int _by_position(const void *one, const void *other) noexcept nogil:
@@ -510,11 +518,18 @@ cdef int _merge(Session s, Request r) except -1:
     cdef bint present = _find(s, r, 1, UPSERT)
     _parse(s, r, 3, 1)
     _compile(s, r, 2)
+    if not present and r.path.first != 0:
+        refuse(NOT_AT_ROOT)
+    if not present and r.path.is_replayed:  # the new document loses the patch's nulls
+        r.editor.begin(NULL)
+        r.editor.add_patch(r.operand)
+        put_document(s.keyspace, s.database, &r.key, _filled(&r.editor.data), EXPIRY_NONE)
+        return s.changed(1)
     if not present:
-        return _set_root(s, r) if r.path.first == 0 else refuse(NOT_AT_ROOT)
+        return _set_root(s, r)
 
     _select(r, UPSERT)
-    _choose_targets(s, r, False)
+    _choose_targets(r, False)
     if r.path.count == 0:
         return s.reply_null()
     if r.path.count * r.parser.out.used_bytes > DOCUMENT_BYTES_MAX:
@@ -522,6 +537,10 @@ cdef int _merge(Session s, Request r) except -1:
 
     s.reply_ok()
     _keep_outermost(r)  # the edits of nested matches would collide
+    if r.path.is_replayed:
+        merge_matches(r)
+        return _commit(s, r, AS_COMMAND)
+
     _upsert(r, True)
     cdef bint has_null = b"null" in span_bytes(s.argv[3])  # valkey-json drops those that RedisJSON stores
     return _commit(s, r, AS_RESULT if has_null and (_has_match(r, False) or r.operand[0] == TAG_NULL) else AS_COMMAND)
@@ -544,13 +563,15 @@ cdef int _delete(Session s, Request r) except -1:
         return s.reply_int64(0)
     _compile(s, r, 2)
     _select(r, UPDATE)
+    if r.path.is_replayed and r.path.first != 0:
+        remove_matches(r)
+        return _commit(s, r, AS_REMOVAL)
+
     _keep_outermost(r)
     s.reply_int64(r.path.count)
-
-    # An emptied document goes with its key. In a stream it stays, as in valkey-json: our primary sends a DEL.
-    if (r.path.count > 0 and match_at(r.path, 0).parent == ABSENT) or (not s.apply_stream and _are_all_items(r)):
+    if (r.path.count > 0 and match_at(r.path, 0).parent == ABSENT) or _are_all_items(r):  # an emptied document goes with its key
         s.changed(s.keyspace.remove(s.database, &r.key))
-        return effect_delete(s, r.key.name) if r.path.first != 0 else 0
+        return replicate_deletion(s, &r.key) if writes_effects(s, r) else 0
 
     for index in range(r.path.count):
         checkpoint(ITEM_WORK)
@@ -565,6 +586,10 @@ cdef int _clear(Session s, Request r) except -1:
     cdef Match *match
     _check_arity(s, s.argc <= 3)
     _open(s, r, 2, UPDATE)
+    if r.path.is_replayed:
+        clear_matches(r)
+        return _commit(s, r, AS_RESULT)
+
     for index in range(r.path.count):
         checkpoint(ITEM_WORK)
         match = match_at(r.path, index)
@@ -584,14 +609,12 @@ cdef int _clear(Session s, Request r) except -1:
 # --- numbers, booleans and strings -----------------------------------------------------------------------
 
 # Appends the result to `out`. It is an integer only if both operands are.
-cdef int _calculate(Session s, const uint8_t *left, const uint8_t *right, bint multiply, Buf *out) except -1:
-    cdef int64_t a, b, exact
-    cdef uint8_t text[24]
-    if span_to_int64(content_of(left), &a) and span_to_int64(content_of(right), &b):
-        if not (__builtin_mul_overflow(a, b, &exact) if multiply else __builtin_add_overflow(a, b, &exact)):
-            return put_scalar(out, NUMBER, span_of(text, int64_to_bytes(exact, text)))
-        if not s.apply_stream:
-            refuse("ERR numeric overflow")
+cdef int _calculate(const uint8_t *left, const uint8_t *right, bint multiply, Buf *out) except -1:
+    cdef int outcome = put_exact_result(out, left, right, multiply)
+    if outcome == EXACT:
+        return 0
+    if outcome == OVERFLOWS:
+        refuse("ERR numeric overflow")
 
     cdef double x = double_of(left, True), y = double_of(right, True), result = x * y if multiply else x + y
     return refuse("ERR result is not a number") if isinf(result) else put_double(out, result)
@@ -607,6 +630,9 @@ cdef int _arithmetic(Session s, Request r) except -1:
     _parse(s, r, 3, 1)
     if kind_of(r.operand) != NUMBER:
         refuse("bad input number")
+    if r.path.is_replayed:
+        calculate_matches(r, multiply)
+        return _commit(s, r, AS_RESULT)
 
     r.printer.reset()
     if typed:
@@ -618,7 +644,7 @@ cdef int _arithmetic(Session s, Request r) except -1:
         match, result = match_at(r.path, index), &null
         if kind_of(r.document + match.at) == NUMBER:
             mark = r.editor.data.used_bytes
-            _calculate(s, r.document + match.at, r.operand, multiply, &r.editor.data)
+            _calculate(r.document + match.at, r.operand, multiply, &r.editor.data)
             r.editor.replace(match, r.editor.since(mark))
             result = r.editor.data.data + mark
         if typed:
@@ -669,11 +695,6 @@ cdef int _strappend(Session s, Request r) except -1:
 
 # --- arrays ----------------------------------------------------------------------------------------------
 
-cdef const uint8_t *_element(const uint8_t *array, int64_t index) noexcept:
-    checkpoint_quietly(4 * index)
-    return after(array) if index == count_of(array) else skip(content_of(array).at, index)
-
-
 # A negative index counts from the end, and stops at the first element.
 cdef inline int64_t _from_start(int64_t index, int64_t count) noexcept:
     return max(index + count, 0) if index < 0 else index
@@ -691,11 +712,11 @@ cdef int _append_one(Session s, Request r, const Match *match, const uint8_t *ar
 
 cdef int _insert_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
     cdef int64_t count = count_of(array), index = r.start if r.start >= 0 else r.start + count
-    if count == 0 and s.apply_stream:
+    if count == 0 and r.path.is_replayed:
         index = 0
     if not 0 <= index <= count:
         refuse("ERR index out of bounds")
-    return _insert_at(s, r, match, _element(array, index))
+    return _insert_at(s, r, match, element_at(array, index))
 
 
 cdef int _add_elements(Session s, Request r, int first, action_fn action) except -1:
@@ -718,7 +739,7 @@ cdef int _pop_one(Session s, Request r, const Match *match, const uint8_t *array
     cdef int64_t count = count_of(array)
     if count == 0:
         return s.reply_null()
-    cdef const uint8_t *element = _element(array, min(_from_start(r.start, count), count - 1))
+    cdef const uint8_t *element = element_at(array, min(_from_start(r.start, count), count - 1))
     r.editor.splice(match.at, element, after(element), Piece(0, 0), -1)
     return _reply_text(s, r, element)
 
@@ -734,15 +755,17 @@ cdef int _arrpop(Session s, Request r) except -1:
 cdef int _trim_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
     cdef int64_t count = count_of(array)
     cdef int64_t end = min(_from_start(r.stop, count), count - 1) + 1, start = min(_from_start(r.start, count), end)
-    r.editor.splice(match.at, content_of(array).at, _element(array, start), Piece(0, 0), -start)
-    r.editor.splice(match.at, _element(array, end), after(array), Piece(0, 0), end - count)
+    r.editor.trim(match, start, end)
     return s.reply_int64(end - start)
 
 
 cdef int _arrtrim(Session s, Request r) except -1:
     r.start, r.stop = _integer_at(s, 3, 0), _integer_at(s, 4, 0)
     _open(s, r, 2, UPDATE)
-    _each(s, r, ARRAY, _trim_one)
+    if r.path.is_replayed:
+        trim_matches(r)
+    else:
+        _each(s, r, ARRAY, _trim_one)
     return _commit(s, r, AS_COMMAND if r.stop == -1 or min(r.start, r.stop) >= 0 else AS_RESULT)
 
 

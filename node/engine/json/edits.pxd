@@ -20,6 +20,9 @@ cdef struct Splice:
     Piece new
 
 
+cdef const uint8_t *element_at(const uint8_t *array, int64_t index) noexcept  # the array's end if `index` is its length
+
+
 @cython.final
 cdef class Editor:
     cdef QueryMemory memory
@@ -39,6 +42,7 @@ cdef class Editor:
     cdef int splice(self, int32_t owner, const uint8_t *at, const uint8_t *end, Piece new, Py_ssize_t more_items) except -1
     cdef int replace(self, const Match *match, Piece new) except -1
     cdef int remove(self, const Match *match) except -1
+    cdef int trim(self, const Match *match, int64_t start, int64_t end) except -1  # keeps an array's elements from start to before end
     cdef int merge(self, const Match *match, const uint8_t *patch) except -1  # RFC 7396
     cdef int add_patch(self, const uint8_t *patch) except -1  # appends the patch without its null members, as if merged into nothing
     cdef int plan(self) except -1

@@ -20,6 +20,11 @@ from node.engine.requests.queries cimport count_peak
 from node.engine.memory.span cimport Span
 
 
+cdef const uint8_t *element_at(const uint8_t *array, int64_t index) noexcept:
+    checkpoint_quietly(4 * index)
+    return after(array) if index == count_of(array) else skip(content_of(array).at, index)
+
+
 cdef inline Splice *_end_of(Buf *splices) noexcept:
     return <Splice *> (splices.data + splices.used_bytes)
 
@@ -121,6 +126,11 @@ cdef class Editor:
 
     cdef int remove(self, const Match *match) except -1:
         return self.splice(match.parent, self.document + match.start, after(self.document + match.at), Piece(0, 0), -1)
+
+    cdef int trim(self, const Match *match, int64_t start, int64_t end) except -1:
+        cdef const uint8_t *array = self.document + match.at
+        self.splice(match.at, content_of(array).at, element_at(array, start), Piece(0, 0), -start)
+        return self.splice(match.at, element_at(array, end), after(array), Piece(0, 0), end - count_of(array))
 
     cdef int merge(self, const Match *match, const uint8_t *patch) except -1:
         cdef const uint8_t *target = self.document + match.at

@@ -13,10 +13,11 @@ cdef enum:
     AS_RESULT
 
 
-cdef inline bint writes_effects(Session s) noexcept:
-    return s.engine.effects.active and not s.apply_stream
+cdef inline bint writes_effects(Session s, Request r) noexcept:
+    return s.engine.effects.active and not r.path.is_replayed
 
 
 cdef int commit_and_replicate(Session s, Request r, int way) except -1  # applies r.editor's plan
+cdef int replicate_deletion(Session s, Key *key) except -1
 cdef int replicate_document(Session s, Key *key, Span text) except -1  # JSON.SET at the root, and the key's expiry and tags
 cdef int replicate_stored(Session s, Request r, Key *key, const uint8_t *document) except -1  # likewise, from the stored form

@@ -1,8 +1,8 @@
 """Replicates JSON writes in a form that all servers read alike.
 
-RedisJSON and valkey-json disagree on filters, on arithmetic, and on what a write does to the key's expiry. A replica may follow
-either. So a write travels as its command only if both agree on it. Otherwise it travels as a JSON.SET of the smallest value that
-holds all its changes.
+RedisJSON and valkey-json disagree on filters, on numbers, and on what a write does to the key's expiry. A replica may follow
+either (replay.pyx). So a write travels as its command only if both agree on it. Otherwise it travels as a JSON.SET of the
+smallest value that holds all its changes.
 """
 
 from libc.stdint cimport INT32_MAX, int32_t, int64_t
@@ -19,6 +19,7 @@ from node.engine.json.stored cimport document_of
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_expiry_ms
 from node.engine.memory.span cimport span_bytes, span_of
+from node.engine.structures.effects cimport Effects
 
 cdef enum:
     PATH_BYTES_MAX = 4096  # a longer path ends at a container further out
@@ -67,12 +68,26 @@ cdef bytes _path_around_matches(Request r, bint of_parents, int32_t *found):
     return _path_around(r.document, first, last, found)
 
 
+# A stream's session writes no effects, so those for a followed RedisJSON go past it.
+cdef Effects _begin(Session s, int argc):
+    s.effect(argc)
+    if s.apply_stream:
+        s.engine.effects.begin(s.database, argc)
+    return s.engine.effects
+
+
+cdef int replicate_deletion(Session s, Key *key) except -1:
+    cdef Effects effects = _begin(s, 2)
+    effects.arg_word("DEL")
+    return effects.arg(key.name)
+
+
 cdef int _effect_set(Session s, Key *key, Span path, Span text) except -1:
-    s.effect(4)
-    s.effect_arg_word("JSON.SET")
-    s.effect_arg(key.name)
-    s.effect_arg(path)
-    return s.effect_arg(text)
+    cdef Effects effects = _begin(s, 4)
+    effects.arg_word("JSON.SET")
+    effects.arg(key.name)
+    effects.arg(path)
+    return effects.arg(text)
 
 
 cdef int replicate_document(Session s, Key *key, Span text) except -1:
@@ -83,16 +98,16 @@ cdef int replicate_document(Session s, Key *key, Span text) except -1:
     try:
         _effect_set(s, key, span_of(b"$", 1), text)
         if expire_ms != EXPIRY_NONE:
-            s.effect(3)
-            s.effect_arg_word("PEXPIREAT")
-            s.effect_arg(key.name)
-            s.effect_arg_int64(expire_ms)
+            effects = _begin(s, 3)
+            effects.arg_word("PEXPIREAT")
+            effects.arg(key.name)
+            effects.arg_int64(expire_ms)
         if tag_meta is not None:
             label = as_word("label", span_in(tag_meta))
-            s.effect(3)
-            s.effect_arg_word("TOUCH")
-            s.effect_arg(key.name)
-            s.effect_arg(span_in(label))
+            effects = _begin(s, 3)
+            effects.arg_word("TOUCH")
+            effects.arg(key.name)
+            effects.arg(span_in(label))
     finally:
         if begun:
             s.close_transaction_effects()
@@ -121,11 +136,20 @@ cdef int _replicate_result(Session s, Request r, bytes path) except -1:
     return _effect_set(s, &r.key, span_in(path), _text_of(r, document + match_at(r.path, 0).at))
 
 
-cdef int _replicate_with_path(Session s, bytes path) except -1:
+# The command with its values as they are stored, and with another path unless that is None.
+cdef int _replicate_command(Session s, Request r, bytes path) except -1:
+    cdef list words = s.arguments()
+    cdef const uint8_t *value = r.operand
     cdef int index
-    s.effect(s.argc)
-    for index in range(s.argc):
-        s.effect_arg(span_in(path) if index == 2 else s.argv[index])
+    if path is not None:
+        words[2] = path
+    if r.parser.has_respelled:
+        for index in range(r.value_index, r.value_index + r.value_count):
+            words[index], value = span_bytes(_text_of(r, value)), after(value)
+
+    cdef Effects effects = _begin(s, s.argc)
+    for word in words:
+        effects.arg(span_in(word))
     return 0
 
 
@@ -133,7 +157,7 @@ cdef int commit_and_replicate(Session s, Request r, int way) except -1:
     cdef bytes path = None
     cdef bint keeps_command = False
     cdef int32_t found = ABSENT
-    if writes_effects(s) and (way == AS_RESULT or not r.path.is_portable):
+    if writes_effects(s, r) and (way == AS_RESULT or not r.path.is_portable):
         if way != AS_RESULT and r.path.count == 1:
             path = _path_around_matches(r, False, &found)
             keeps_command = found == match_at(r.path, 0).at
@@ -142,6 +166,8 @@ cdef int commit_and_replicate(Session s, Request r, int way) except -1:
 
     apply_edits(s.keyspace, s.database, &r.key, r.entry, r.editor)
     s.changed(1)
-    if path is None:
-        return 0
-    return _replicate_with_path(s, path) if keeps_command else _replicate_result(s, r, path)
+    if path is not None and not keeps_command:
+        return _replicate_result(s, r, path)
+    if writes_effects(s, r) and (keeps_command or r.parser.has_respelled or s.apply_stream):
+        return _replicate_command(s, r, path)
+    return 0

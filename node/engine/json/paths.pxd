@@ -28,11 +28,12 @@ cdef bint values_equal(const uint8_t *left, const uint8_t *right, bint typed) ex
 
 @cython.final
 cdef class Path:
+    cdef bint is_replayed  # it comes from a stream or a log, and means what it did in release 0.12 (replay.pyx)
     cdef bint legacy  # see is_jsonpath
     cdef int first  # the first step, as an index into `ops`; 0: the path is the root
     cdef int last
     cdef int descents
-    cdef bint may_repeat  # the path has a union, so it may match a value twice
+    cdef bint may_repeat  # the path may match a value twice
     cdef bint is_static  # each step is one name or one index
     cdef bint is_portable  # it is static, and valkey-json selects the same value with it
     cdef bint ends_with_index

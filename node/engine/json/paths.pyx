@@ -2,6 +2,9 @@
 
 A path compiles to linked operations. The selection keeps its own stack of (operation, value) frames, so it can stop after
 any value. Its limits depend only on the path and the document.
+
+A replayed path has valkey-json's meaning in five points: `$a` is `$.a`; an index before the start matches nothing; a filter on
+anything but an array tests that value itself; `[*][?(...)]` is `[?(...)]`; and `!=` holds only between values of one type.
 """
 
 cimport cython
@@ -170,6 +173,7 @@ cdef int _selector(Path p) except -1:
     if _accept(p, c'*'):
         return _add(p, WILDCARD, 0)
     if _accept(p, c'?'):
+        p.may_repeat |= p.is_replayed
         return _add(p, FILTER, _junction(p, ANY_OF))
     index = _add(p, INDEX, 0)
     cdef Op *op = _op(p, index)
@@ -234,6 +238,9 @@ cdef int _steps(Path p, bint main) except -1:
         descending = not descending and _accept(p, c'.') and _accept(p, c'.')
         p.descents += descending
         step = _add(p, DESCENT, 0) if descending else _segment(p)
+        if p.is_replayed and _op(p, step).kind == FILTER and _op(p, last).kind == WILDCARD and not _op(p, last).other | _op(p, step).other:
+            _op(p, last).kind, _op(p, last).inner = FILTER, _op(p, step).inner
+            continue
         first = first or step
         while last != 0:
             _op(p, last).next = step
@@ -273,8 +280,8 @@ cdef int _comparison(Path p) except -1:
     _op(p, right).is_list = not _are_single(p, _op(p, right).inner)
 
     op = _add(p, COMPARISON, left)
-    _op(p, op).outcomes = outcomes
-    return _add(p, NEGATION, op) if byte == c'!' else op
+    _op(p, op).outcomes = LESS | GREATER if byte == c'!' and p.is_replayed else outcomes
+    return _add(p, NEGATION, op) if byte == c'!' and not p.is_replayed else op
 
 
 cdef int _condition(Path p) except -1:
@@ -389,6 +396,8 @@ cdef bint _pair_holds(Path p, Op *op, const uint8_t *left, const uint8_t *right)
     _spend(p, FRAME_WORK + (after(left) - left + (after(right) - right)) // 8)
     if kind_of(left) < ARRAY:
         return _order(left, right) & op.outcomes != 0
+    if p.is_replayed:
+        return op.outcomes & EQUAL != 0 if values_equal(left, right, False) else op.outcomes == LESS | GREATER
     return op.outcomes == EQUAL and values_equal(left, right, False)  # containers have no order
 
 
@@ -569,14 +578,21 @@ cdef int _advance(Path p) except -1:
         if fresh:
             count = <int> count_of(value)
             p.is_portable &= op.start >= -count
+            if p.is_replayed and op.kind == INDEX and op.start < -count:
+                return _finish(p, op)
             _start_slice(frame, op, count)
         return _find_elements(p, frame, op)
     if kind >= ARRAY and op.kind == DESCENT and fresh:
         return _push(p, op.next, frame.value)
-    if kind < ARRAY or frame.at == frame.end:
-        return _finish(p, op)
 
-    item = _take(p, frame, kind)
+    if p.is_replayed and op.kind == FILTER and kind != ARRAY:
+        item = frame.value
+        _finish(p, op)
+    elif kind < ARRAY or frame.at == frame.end:
+        return _finish(p, op)
+    else:
+        item = _take(p, frame, kind)
+
     if op.kind == DESCENT:
         return _push(p, frame.op, item) if p.document[item.at] >= TAG_ARRAY else 0
     return _push(p, op.next, item) if op.kind == WILDCARD or _holds(p, _op(p, op.inner), item.at) else 0
@@ -616,8 +632,8 @@ cdef class Path:
         self.text = text
         self.at = self.ops.used_bytes = self.literals.out.used_bytes = self.nesting = self.descents = 0
         self.may_repeat = False
-        self.legacy = not is_jsonpath(text)
-        cdef bint is_dollar_name = _peek(self) == c'$' and self.legacy
+        cdef bint is_dollar_name = _peek(self) == c'$' and not is_jsonpath(text)
+        self.legacy = not (is_jsonpath(text) or (is_dollar_name and self.is_replayed))
         self.at = not self.legacy
         if text.len_bytes == 1:
             _accept(self, c'.')

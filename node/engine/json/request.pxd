@@ -35,6 +35,7 @@ cdef class Request:
     # The parsed arguments that the per-match actions use.
     cdef const uint8_t *operand
     cdef Piece piece
+    cdef int value_index  # of the first parsed argument
     cdef int value_count
     cdef int depth
     cdef int64_t start

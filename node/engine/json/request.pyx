@@ -242,7 +242,7 @@ def _set_steps(Session s, list words, Pin text, Py_ssize_t text_bytes):
     while _move_some(s, r, &r.parser.out):
         yield
     r.memory.release()  # the value is in the keyspace's heap now
-    r.operand, r.depth = value_bytes(r.result.block), r.parser.depth
+    r.operand, r.depth, r.value_index, r.value_count = value_bytes(r.result.block), r.parser.depth, 3, 1
     if command.calls > 0:  # do not count the call twice
         command.calls -= 1
         s.engine.counters.commands -= 1

@@ -5,6 +5,9 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.span cimport Span
 
+cdef enum:
+    EXACT, OVERFLOWS, NOT_INTEGERS
+
 cdef int put_scalar(Buf *out, int kind, Span text) except -1  # a STRING or NUMBER
 # For a value whose length is unknown: open_value returns its offset, and the caller appends the content.
 cdef Py_ssize_t open_value(Buf *out, int kind) except -1
@@ -13,6 +16,8 @@ cdef void close_value(Buf *out, Py_ssize_t start, int kind, uint32_t count) noex
 cdef double double_of(const uint8_t *number, bint exact) noexcept
 cdef bint is_integer(const uint8_t *number) noexcept  # it is written as one, and fits in 64 bits, signed or unsigned
 cdef int put_double(Buf *out, double number) except -1  # appends a finite NUMBER in RedisJSON's spelling
+# Appends the sum or product of two integers, if it returns EXACT.
+cdef int put_exact_result(Buf *out, const uint8_t *left, const uint8_t *right, bint multiply) except -1
 cdef int refuse_size() except -1
 cdef int refuse_depth() except -1
 
@@ -48,6 +53,7 @@ cdef class Parser:
     cdef int64_t depth_max
     cdef int64_t bytes_max  # the size limit for `out`
     cdef bint keeps_spelling  # of numbers; otherwise all but the integers become doubles
+    cdef bint has_respelled  # a number; the caller resets it
     cdef Span text  # borrowed
     cdef Py_ssize_t at
     cdef int state

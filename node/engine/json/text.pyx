@@ -23,11 +23,15 @@ from node.engine.memory.characters cimport (
 )
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.hashing cimport HashKey, hash_key_of, hash_span
-from node.engine.memory.span cimport span_equal, span_of, span_to_int64
+from node.engine.memory.span cimport int64_to_bytes, span_equal, span_of, span_to_int64
 
 from os import urandom
 
 from node.engine.requests.reply import CommandError
+
+cdef extern from *:
+    bint __builtin_add_overflow(int64_t a, int64_t b, int64_t *result)
+    bint __builtin_mul_overflow(int64_t a, int64_t b, int64_t *result)
 
 cdef enum:
     LINEAR_NAMES_MAX = 64  # a larger object gets a hash set to find duplicates
@@ -134,6 +138,18 @@ cdef int put_double(Buf *out, double number) except -1:
         memcpy(text, shortest, strlen(shortest) + 1)
     PyMem_Free(shortest)
     return put_scalar(out, NUMBER, span_of(text, <Py_ssize_t> strlen(text)))
+
+
+cdef int put_exact_result(Buf *out, const uint8_t *left, const uint8_t *right, bint multiply) except -1:
+    cdef int64_t a, b, exact
+    cdef uint8_t text[24]
+    if not (span_to_int64(content_of(left), &a) and span_to_int64(content_of(right), &b)):
+        return NOT_INTEGERS
+    if __builtin_mul_overflow(a, b, &exact) if multiply else __builtin_add_overflow(a, b, &exact):
+        return OVERFLOWS
+
+    put_scalar(out, NUMBER, span_of(text, int64_to_bytes(exact, text)))
+    return EXACT
 
 
 # The first quote, backslash or control character, or `end`.
@@ -281,7 +297,9 @@ cdef int _number(Parser p) except -1:
     if p.keeps_spelling:
         return 0
     p.out.used_bytes = stored
-    return put_double(&p.out, number)
+    put_double(&p.out, number)
+    p.has_respelled |= not span_equal(content_of(p.out.data + stored), text)
+    return 0
 
 
 cdef int _keyword(Parser p, const char *word, int len_bytes, uint8_t tag) except -1:

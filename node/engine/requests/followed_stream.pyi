@@ -54,5 +54,5 @@ class StreamFilter:
     def take(self) -> bytes:
         """The commands up to `offset`. All of them must go to the same session."""
 
-def applying_session(engine: Engine) -> Session:
+def applying_session(engine: Engine, *, has_redisjson: bool = False) -> Session:
     """A session that applies and replicates whole units. After a failure it is `closing`."""

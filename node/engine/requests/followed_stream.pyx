@@ -45,6 +45,8 @@ cdef enum:
     KEPT_BUFFER_BYTES = 1048576  # a larger buffer is freed once it is empty
     UNIT_BYTES_MAX = 1073741824
 
+REDISJSON_NOTE = "redisjson"  # in Session.notes: the source's JSON writes have RedisJSON's meaning
+
 
 class CannotFollow(Exception):
     """The source sent something that cannot be copied faithfully."""
@@ -338,6 +340,7 @@ cdef class _Followed(Applied):
     Transactions arrive whole and need no queue: MULTI and EXEC only go to the replicas.
     """
 
+    cdef bint _has_redisjson
     cdef bint _in_transaction
     cdef Buf _note_text  # owned
 
@@ -361,6 +364,8 @@ cdef class _Followed(Applied):
         cdef int index
         if call.argc == 1 and span_is(call.argv[0], "EXEC"):
             return self._end_transaction(call)
+        if self._has_redisjson and command.name.startswith("json."):
+            return self._translate(call, command)
         if call.argc == 1 and span_is(call.argv[0], "MULTI"):
             self._in_transaction = True
         else:
@@ -382,6 +387,17 @@ cdef class _Followed(Applied):
             effects.arg(call.argv[index])
         return 0
 
+    # Our copies would read this command otherwise. It writes its own effects instead, which may be several (json/effects.pyx).
+    cdef int _translate(self, Call call, Command command) except -1:
+        cdef bint is_alone = not self._in_transaction
+        if is_alone and call.engine.effects.active:
+            self._in_transaction = True
+            call.engine.effects.begin(call.database, 1)
+            call.engine.effects.arg_word("MULTI")
+
+        Applied.call(self, call, command)
+        return self._end_transaction(call) if is_alone else 0
+
     cdef int _end_transaction(self, Call call) except -1:
         if self._in_transaction and call.engine.effects.active:
             call.engine.effects.begin(call.database, 1)
@@ -400,8 +416,10 @@ cdef class _Followed(Applied):
         return Applied.broke(self, call, error)
 
 
-def applying_session(Engine engine not None):
+def applying_session(Engine engine not None, *, bint has_redisjson=False):
     cdef Session session = Session(engine, address="followed source")
-    session.applied = _Followed(0)
+    cdef _Followed followed = _Followed(0)
+    followed._has_redisjson = has_redisjson
+    session.applied, session.notes = followed, {REDISJSON_NOTE: True} if has_redisjson else None
     make_source(session)
     return session

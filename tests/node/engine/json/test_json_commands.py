@@ -325,12 +325,3 @@ def test_only_a_new_document_drops_the_tags_on_both_copies(ours: Ours, line: str
     for copy in (ours, replica):
         ask(copy, "INVALIDATE GONE t")
         assert ask(copy, "EXISTS k") == left
-
-
-def test_a_stream_of_valkey_json_loses_no_key(ours: Ours) -> None:
-    link = ours.connect()
-    link.start_applying(0)
-    link.feed(requests('JSON.SET k $ 1; PEXPIREAT k 4000000000000; JSON.SET k $ {"a":1}; JSON.DEL k a'))
-    link.feed(requests("JSON.SET k o {}; JSON.SET k $.*.a []; JSON.ARRINSERT k o.a -1 1"))
-    assert not link.applied_failure
-    assert (ask(ours, "JSON.GET k"), ask(ours, "TTL k")) == ('{"o":{"a":[1]}}', ":-1")

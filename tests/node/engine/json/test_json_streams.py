@@ -1,0 +1,99 @@
+"""What JSON writes mean in a stream or a log. The documents of REPLAYED are those that release 0.12 had."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.engine.requests.followed_stream import applying_session
+from tests.node.engine.json.test_json_commands import ask, requests
+from tests.support.oracle import Ours
+
+# Each line has a document, a write, and the document after it.
+REPLAYED = """
+{"o":{"n":1}} | SET k $.o[?(@.n==1)].n 2 | {"o":{"n":2}}
+{"n":1} | SET k $[?(@.n==1)] [] | []
+[{"n":1},[{"n":1}]] | SET k $[*][?(@.n==1)] 0 | [0,[{"n":1}]]
+[1,2,"a",null,{}] | DEL k $[?(@!=1)] | [1,"a",null,{}]
+[[1],[2],3] | DEL k $[?(@!=$[0])] | [[1],3]
+[[1],[2]] | DEL k $[?(@<=$[0])] | [[2]]
+{"a":{"n":1}} | NUMINCRBY k $..[?(@==1)] 1 | {"a":{"n":1}}
+[1,[1]] | NUMINCRBY k $..[?(@==1)] 1 | [2,[2]]
+[[1],[1,2]] | SET k $[*][-2] 0 | [[1],[0,2]]
+{"a":1,"$a":2} | SET k $a 3 | {"a":3,"$a":2}
+[{"a":1},{}] | SET k $[*].a 2 | [{"a":2},{"a":2}]
+[{},{}] | SET k $[*].a 2 NX | [{"a":2},{"a":2}]
+[{"a":1},{}] | MSET k $[*].a 2.0e0 | [{"a":2.0e0},{"a":2.0e0}]
+{"n":1,"o":{"n":1}} | DEL k $..[?(@.n==1)] | {"n":1}
+{"a":1} | DEL k a | {}
+["a",true,2.5,2,[1],null] | CLEAR k $[*] | ["",false,0.0,0,[],null]
+{"a":1,"b":2} | MERGE k $.a null | {"b":2}
+{"a":1} | MERGE k $.b {"c":null,"d":1} | {"a":1,"b":{"d":1}}
+[{"a":1},{}] | MERGE k $[*].a null | [{},{}]
+[1,2,3] | ARRTRIM k $ -2 1 | [1,2]
+[1,2,3] | ARRTRIM k $ 0 -9 | []
+[] | ARRINSERT k $ -1 1 | [1]
+[] | ARRAPPEND k $ 2.50 1E2 -0 123456789012345678901 | [2.50,1E2,-0,123456789012345678901]
+[1.5,9223372036854775807] | NUMINCRBY k $[*] 1.5 | [3,9.223372036854776e+18]
+[9223372036854775807] | NUMINCRBY k $[0] 1 | [9.223372036854776e+18]
+[1e16,1e-7,2.5] | NUMMULTBY k $[*] 2 | [20000000000000000,2e-07,5]
+"""
+EXPIRE = "PEXPIREAT k 4000000000000"
+
+
+def replica_of(stream: bytes) -> Ours:
+    replica = Ours()
+    link = replica.connect()
+    link.start_applying(0)
+    link.feed(stream)
+    assert not link.applied_failure
+    return replica
+
+
+def state_of(ours: Ours) -> tuple[str, str]:
+    return ask(ours, "JSON.GET k"), ask(ours, "PEXPIRETIME k")
+
+
+@pytest.mark.parametrize("case", REPLAYED.strip().splitlines())
+def test_a_streams_write_means_what_it_did_in_0_12(case: str) -> None:
+    before, write, after = case.split(" | ")
+    replica = replica_of(requests(f"JSON.SET k $ {before}; {EXPIRE}; JSON.{write}"))
+    assert state_of(replica) == (after, ":4000000000000")
+
+
+@pytest.mark.parametrize("write", ["SET k $ {}", "MSET k $ {}", 'DEL k; JSON.MERGE k $ {"a":null}'])
+def test_a_streams_new_document_has_no_expiry(write: str) -> None:
+    assert state_of(replica_of(requests(f"JSON.SET k $ 1; {EXPIRE}; JSON.{write}"))) == ("{}", ":-1")
+
+
+@pytest.mark.parametrize("case", REPLAYED.strip().splitlines())
+def test_a_clients_write_gives_a_replica_the_same_document(ours: Ours, case: str) -> None:
+    before, write, _ = case.split(" | ")
+    ours.engine.effects.activate()
+    offset = ours.engine.effects.offset
+    for line in (f"JSON.SET k $ {before}", EXPIRE, f"JSON.{write}"):
+        ask(ours, line)
+    assert state_of(replica_of(ours.engine.effects.read(offset, 1 << 20))) == state_of(ours)
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        'JSON.SET k $ {"a":2.50,"b":1}',
+        'JSON.SET k $ {"a":"x","b":1}; JSON.CLEAR k $.*',
+        'JSON.SET k $ {"a":[],"b":1}; JSON.ARRAPPEND k a 1; JSON.MERGE k b null; JSON.MSET k c 1',
+        'MULTI; JSON.SET k $ {"a":"x","b":1}; JSON.DEL k $[?(@!=1)]; EXEC',
+        "JSON.SET k $ [1]; JSON.DEL k $[0]",
+        "JSON.DEL k",
+    ],
+)
+def test_a_followed_redisjson_means_what_a_client_does(ours: Ours, lines: str) -> None:
+    lines = f"JSON.SET k $ 1; {EXPIRE}; {lines}"
+    for line in lines.split("; "):
+        ask(ours, line)
+
+    follower = Ours()
+    follower.engine.effects.activate()
+    offset = follower.engine.effects.offset
+    applying_session(follower.engine, has_redisjson=True).feed(requests(lines))
+    replica = replica_of(follower.engine.effects.read(offset, 1 << 20))
+    assert state_of(follower) == state_of(replica) == state_of(ours)
