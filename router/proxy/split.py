@@ -83,7 +83,7 @@ async def _try_documents(
 
     copies: list[Sequence[bytes]] = []
     for key, reply in zip(reads, found, strict=True):
-        if reply.startswith(b"-WRONGTYPE"):
+        if reply.startswith(b"-Existing key has wrong Redis type"):
             copies.append((b"SET", key, b""))
         elif reply.startswith(b"-"):
             return reply

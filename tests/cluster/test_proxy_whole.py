@@ -144,6 +144,11 @@ def test_one_wrong_part_refuses_json_mset(say, second):
     assert say("JSON.MSET {a}j $.x 1 {b}j $.x 2") == OK
 
 
+def test_json_mset_reports_its_first_wrong_part(say):
+    assert say("JSON.MSET {a}j $ { b $ 1").startswith(b"-EOF while parsing")
+    assert say("JSON.MSET b $ 1 {a}j $ {").startswith(b"-Existing key has wrong Redis type")
+
+
 @pytest.mark.parametrize(
     "call", ["'KEYS','*'", "'SCAN',0", "'DBSIZE'", "'RANDOMKEY'", "'FLUSHDB'", "'FLUSHALL'"]
 )
