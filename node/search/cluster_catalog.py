@@ -6,16 +6,18 @@ Until the register is first written, a node keeps the indexes of its files or it
 proposes them. So they survive when a stand-alone server or a replication group becomes a cluster.
 
 A flush, a transaction and a script cannot wait for a vote. In a whole database they need not, because one
-primary answers all its searches: that primary makes the change at once, and proposes it afterwards. It
-proposes only under its lease, and hands over no slot or shard whose changes the other nodes lack.
+primary answers all its searches: that primary makes the change at once, proposes it afterwards, and holds
+the reply until then. It proposes only under its lease, and hands over no slot or shard whose changes the
+other nodes lack.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 from collections.abc import Container
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -23,13 +25,24 @@ from client.connection import NoAnswer
 from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
+from node.context import process_with
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
+from node.engine.requests.votes import reply_after_vote
 from node.engine.structures.whole_databases import home_of
 from node.network.endpoints import member_address
 from node.network.member_pool import MemberPool
-from node.search.catalog import Catalog, CatalogChange, Edits, decode, in_register, overlaid
+from node.search.catalog import (
+    Catalog,
+    CatalogChange,
+    Definition,
+    Edits,
+    IndexKey,
+    decode,
+    in_register,
+    overlaid,
+)
 from node.search.fan_out import TEMPORARY, FanOut, member_refusal
 from node.search.shard import Shard
 from node.version import is_at_least
@@ -38,6 +51,7 @@ if TYPE_CHECKING:
     from gossip.topology import MemberView
     from node.cluster.member_node import ClusterNode
     from node.config.config import Config
+    from node.engine.requests.session import Session
     from node.search.node_indexes import NodeIndexes
 
 log = logging.getLogger("grapevine.search")
@@ -48,6 +62,14 @@ POLL_S: Final = 0.005
 WHOLE_SINCE: Final = (0, 11)  # older nodes search no whole database
 
 
+class _HeldReply(NamedTuple):
+    """It depends on the changes with the numbers from `first` to `last`."""
+
+    session: Session
+    first: int
+    last: int
+
+
 class ClusterCatalog:
     """One node's part in the cluster's indexes."""
 
@@ -56,6 +78,10 @@ class ClusterCatalog:
         self._decided = NO_INDEXES
         self._undecided: Edits = {}  # what `change_at_once` has installed ahead of the voters
         self._spreading: list[Edits] = []  # such edits that are decided, until the other nodes have them
+        self._seen: set[tuple[IndexKey, Definition | None]] = set()  # what such edits have replaced or made
+        self._made = self._recorded = self._lost = 0  # the numbers of the latest such changes
+        self._why_lost = b""
+        self._held: list[_HeldReply] = []
         self._is_installed = True
         self._followed: Catalog | None = None  # the source's catalog, until it is decided here
         self._proposing = False
@@ -99,8 +125,8 @@ class ClusterCatalog:
             ChangeRefused, NoMajority: as Service.propose.
         """
         async with self._changing:
-            earlier = self._undecided if self._has_lease else {}
-            both = in_register(lambda catalog: change(overlaid(catalog, earlier)), self._indexes.catalog)
+            earlier, made = (self._undecided, self._made) if self._has_lease else ({}, 0)
+            both = in_register(lambda catalog: change(self._edited(catalog, earlier)), self._indexes.catalog)
             data = await self._service.propose(SEARCH_REGISTER, both)
             self._forget(earlier)
 
@@ -109,6 +135,15 @@ class ClusterCatalog:
             await self._spread(SearchIndexes.from_data(data).revision)
         finally:
             self._spreading.remove(earlier)
+        self._recorded = max(self._recorded, made)
+        self._release_replies()
+
+    def _edited(self, catalog: Catalog, edits: Edits) -> Catalog:
+        """Raises ChangeRefused if an edit would overwrite another client's change, which it has not seen."""
+        for key, definition in edits.items():
+            if definition is not None and (key, catalog.get(key)) not in self._seen:
+                raise ChangeRefused(f"the index {definition} has changed meanwhile: repeat the command")
+        return overlaid(catalog, edits)
 
     async def _spread(self, revision: int) -> None:
         """Installs this revision, and waits until the nodes that answer have it."""
@@ -124,7 +159,7 @@ class ClusterCatalog:
         await self.jobs.within(ANSWER_MS, self.jobs.together(map(wait_for, others)))
 
     def change_at_once(self, change: CatalogChange) -> None:
-        """Changes the indexes of whole databases that this node `leads`. The voters follow.
+        """Changes the indexes of whole databases that this node `leads`. The reply waits for the voters.
 
         Raises:
             ChangeRefused: from `change`.
@@ -132,10 +167,51 @@ class ClusterCatalog:
         before = self._indexes.catalog
         after = change(before)
         edits = {key: after.get(key) for key in {*before, *after} if before.get(key) != after.get(key)}
+        if not edits and self._is_all_recorded:  # otherwise an earlier edit may have done this one's work
+            return
 
+        if not self._undecided:
+            self._seen.clear()
+        self._seen.update(edits.items(), ((key, before.get(key)) for key in edits))
         self._undecided = {**self._undecided, **edits}
-        self._indexes.install(after)
+        if edits:
+            self._made += 1
+            self._indexes.install(after)
+
+        reply_after_vote(functools.partial(self._hold_reply, self._made))
         self._start_proposal()
+
+    @property
+    def _is_all_recorded(self) -> bool:
+        return not self._undecided and not any(self._spreading)
+
+    def _hold_reply(self, first: int, session: Session, mark: int) -> None:
+        session.hold_for_vote(mark, self._made)
+        self._held.append(_HeldReply(session, first, self._made))
+        self._release_replies()
+
+    def _release_replies(self) -> None:
+        """Sends the replies whose changes are recorded, and errors for those whose changes may be lost."""
+        if not self._held or is_halted():
+            return
+
+        recorded = self._made if self._is_all_recorded else self._recorded
+        held, self._held = self._held, []
+        for reply in held:
+            if reply.first <= self._lost:
+                reply.session.end_vote(reply.last, self._why_lost)
+            elif reply.last <= recorded:
+                reply.session.end_vote(reply.last, None)
+            else:
+                self._held.append(reply)
+        if len(self._held) < len(held):
+            process_with(self._role.engine).pump.interrupt()
+
+    def _give_up(self, edits: Edits, why: str) -> None:
+        """Undoes edits that the voters will not get from us."""
+        self._forget(edits)
+        self._lost, self._why_lost = self._made, " ".join(why.split()).encode()
+        self._release_replies()
 
     def _forget(self, edits: Edits) -> None:
         """Leaves these indexes to the voters again, unless they were edited since."""
@@ -202,7 +278,9 @@ class ClusterCatalog:
         if not self.follows and not self._proposing:
             self._followed = None
         if deposed := {key: each for key, each in self._undecided.items() if not self.leads(key[0])}:
-            self._forget(deposed)  # they could undo what the clients of the new primary have done
+            # They could undo what the clients of the new primary have done.
+            self._give_up(deposed, "another primary took over before the voters had the search indexes")
+        self._release_replies()
         self._start_proposal()
 
     @property
@@ -235,8 +313,9 @@ class ClusterCatalog:
                 await self.change(change)
         except (ChangeRefused, NoMajority) as error:
             log.warning("the search indexes are not shared with the cluster yet: %s", error)
-            if isinstance(error, ChangeRefused):  # at a limit. Drops can always follow
-                self._forget({key: each for key, each in self._undecided.items() if each is not None})
+            made = {key: each for key, each in self._undecided.items() if each is not None}
+            if isinstance(error, ChangeRefused) and made:  # drops can always follow
+                self._give_up(made, str(error))
         else:
             self._followed = None
         finally:

@@ -21,7 +21,7 @@ from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.databases import read_refusal
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.requests.steps import Steps
-from node.engine.structures.whole_databases import prefix_of
+from node.engine.structures.whole_databases import home_of, prefix_of
 from node.removed import unless_removed
 from node.search.catalog import (
     Catalog,
@@ -138,7 +138,7 @@ class SearchService:
         return cluster.jobs.start(session, unless_removed(session, job, is_repeatable=False))
 
     def _decide(self, session: Session, cluster: ClusterCatalog, change: CatalogChange) -> Reply:
-        """Replies after the vote. A transaction or script in a whole database cannot wait for that."""
+        """Replies after the vote. A transaction or script in a whole database runs ahead of it."""
         if not session.may_block and cluster.leads(session.database_number):
             try:
                 cluster.change_at_once(change)
@@ -347,7 +347,9 @@ class SearchService:
             return
         cluster.observe()
         flushed = [key for key in self.indexes.catalog if database < 0 or key[0] == whole]
-        if dropped := dict.fromkeys(key for key in flushed if cluster.leads(key[0])):
+        dropped = dict.fromkeys(key for key in flushed if cluster.leads(key[0]))
+        # Another client's flush may have dropped the indexes already, ahead of the voters.
+        if dropped or database < 0 or (whole >= 0 and not cluster.is_settled([home_of(whole)])):
             cluster.change_at_once(lambda catalog: overlaid(catalog, dropped))
 
     def is_settled(self, slots: Container[int]) -> bool:

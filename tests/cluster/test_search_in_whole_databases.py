@@ -6,15 +6,17 @@ import os
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from hashlib import sha1
 
 import pytest
 from redis import ResponseError
 
+from client.ports import free_ports
 from node.engine.structures.whole_databases import home_of
 from tests.cluster.access import connect
 from tests.cluster.asking import ask, last, until
-from tests.cluster.local import grapevine, running_cluster
+from tests.cluster.local import LocalCluster, grapevine, launched, running_cluster
 from tests.support.oracle import NodeServer
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -62,7 +64,7 @@ def cluster(running):
 
 def owner_of(cluster, database):
     ranges = last(cluster.port, "CLUSTER SLOTS")
-    return next(node[1] for first, end, node in ranges if first <= home_of(database) <= end)
+    return next(node[1] for first, end, node, *_ in ranges if first <= home_of(database) <= end)
 
 
 def test_the_replies_are_those_of_one_server(cluster):
@@ -203,6 +205,33 @@ def test_flushes_and_indexes_hold_while_their_databases_move(tmp_path):
             stopping.set()
         for worker in workers:
             worker.result()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("shards", "shape"), [(1, "--drop-in"), (3, "--router-mode proxy --set spread-databases=none")]
+)
+def test_an_acknowledged_change_survives_a_kill_of_the_primary(tmp_path, shards, shape):
+    ports = free_ports(10)
+    port, script = ports[-1], "EVAL return(redis.call(unpack(ARGV))) 0"
+    made = LocalCluster(tmp_path / "cluster", ports[0], port, shards)
+    options = f"{shape} --shards {shards} --replicas 1 --port {made.port} --router-port {port}"
+
+    with launched(made.directory, *options.split()), closing(made):
+        for change, reply, question, answer in (
+            (f"MULTI|{CREATE}|FT.ALIASADD a i|EXEC", ["OK", "OK"], "FT.SEARCH a *", [0]),
+            (f"{script} FT.SYNUPDATE i g red", "OK", "FT.SYNDUMP i", ["red", ["g"]]),
+            ("FLUSHDB", "OK", "FT._LIST", []),
+            (f"{script} {CREATE}", "OK", "FT._LIST", ["i"]),
+            ("MULTI|FLUSHALL|EXEC", ["OK"], "FT._LIST", []),
+        ):
+            made.whole()
+            pid = made.pid(owner_of(made, 1))
+            assert last(port, f"SELECT 1|{change}") == reply
+            os.kill(pid, signal.SIGKILL)
+
+            until(port, "SELECT 1|SET served 1", ["OK"])
+            assert last(port, f"SELECT 1|{question}") == answer, change
 
 
 def test_an_index_changes_its_kind_with_its_database(cluster):

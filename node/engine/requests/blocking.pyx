@@ -21,6 +21,7 @@ from node.engine.requests.held cimport HELD_LATE
 from node.engine.requests.registry cimport FLAG_WRITE, Command
 from node.engine.requests.routing cimport route_command, route_slot
 from node.engine.memory.span cimport Span, span_bytes, span_of
+from node.engine.requests.votes cimport awaits_vote
 from node.engine.requests.waiters cimport PAIRS_MAX, Wait
 
 from node.engine.requests.reply import BLOCKED, NO_REPLY, NULL_ARRAY, CommandError
@@ -261,7 +262,7 @@ cdef class Blocking(Call):
                 self.call_mark = mark
                 self.broke(error)
             self.mute(mark)
-        if self.engine.gate.committed != EVERYTHING:
+        if not awaits_vote(self, mark) and self.engine.gate.committed != EVERYTHING:
             self.hold_reply(mark, HELD_LATE)  # the command that woke us may not have written its effect yet
         self._go_on()
 

@@ -14,6 +14,7 @@ from node.engine.memory.span cimport span_bytes, span_is, span_of
 from node.engine.requests.call cimport is_client
 from node.engine.requests.admission cimport cannot_serve
 from node.engine.requests.authorization cimport forbids
+from node.engine.requests.votes cimport awaits_vote
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_WRITE, PAUSED_BY_FAILOVER, Engine
 from node.engine.requests.leases cimport with_lease
 from node.engine.requests.placement cimport FROM_CLIENT
@@ -338,6 +339,8 @@ cdef inline int _run(Session session, Command command, bint has_modes) except -1
             session._end_asking()
         if session.reply_mode != REPLIES_ON and not session.running_script_or_multi and not session.blocked:
             session.mute(mark)
+        if session.notes is not None and not session.running_script_or_multi and not session.blocked and awaits_vote(session, mark):
+            return DISPATCHED
 
     if session.engine.gate.written > session.engine.gate.committed and not session.running_script_or_multi:
         session.hold_reply(mark, session.engine.gate.written)

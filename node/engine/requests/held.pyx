@@ -5,6 +5,7 @@
 
 Replies are sent in order, so the first held reply delays all later ones. Each reply still has its own mark, for two reasons: it
 is released at its own offset, and only replies about keys become errors if the acknowledgement never comes.
+A reply that acknowledges a change of search indexes waits for the voters first (votes.pyx).
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -20,6 +21,7 @@ cdef extern from "Python.h":
 
 # The offset of a held reply that is not known yet.
 HELD_LATE = <uint64_t> 0xFFFFFFFFFFFFFFFF
+cdef uint64_t FOR_VOTE = <uint64_t> 1 << 63  # plus a number: the reply waits for the voters first
 
 
 cdef class HeldReplies(Replies):
@@ -41,6 +43,8 @@ cdef class HeldReplies(Replies):
             hold = <Hold *> (self.holds.data + self.hold_at)
             if hold.offset == HELD_LATE:
                 hold.offset = self.engine.gate.written
+            elif hold.offset >= FOR_VOTE:
+                return hold.begin_bytes
             if hold.offset > self.engine.gate.copied and self.engine.gate.on_uncommitted is not None:
                 self.engine.gate.on_uncommitted()
             if hold.offset > self.engine.gate.committed:
@@ -121,6 +125,28 @@ cdef class HeldReplies(Replies):
         self.out_sent = 0
         buf_append(&self.out, PyBytes_AS_STRING(rest), PyBytes_GET_SIZE(rest))
         return ended
+
+    def hold_for_vote(self, Py_ssize_t mark, uint64_t number):
+        """Holds the reply from `mark` on until `end_vote` with this number."""
+        self.hold(mark, FOR_VOTE + number, True)
+
+    def end_vote(self, uint64_t number, bytes why_unknown):
+        """Leaves the replies that wait for this vote to the gate. With a reason, errors replace them."""
+        cdef Hold *hold
+        cdef Py_ssize_t at
+        cdef bint is_held = False
+        require_open()
+        for at in range(self.hold_at, self.holds.used_bytes, sizeof(Hold)):
+            hold = <Hold *> (self.holds.data + at)
+            if hold.offset == FOR_VOTE + number:
+                is_held = True
+                if why_unknown is None:
+                    hold.offset = HELD_LATE
+
+        if is_held and why_unknown is not None:
+            wrote_text = b"UNKNOWN applied here, and whether it stays is unknown: " + why_unknown
+            self.end_held(wrote_text, b"TRYAGAIN not answered: " + why_unknown)
+        self.engine.gate._released.append(self)
 
     @property
     def held_count(self):

@@ -329,62 +329,6 @@ async def test_changes_ahead_of_the_voters_keep_their_order_with_the_others(nurs
     assert {name for _, name in indexes[1].catalog} == names
 
 
-@pytest.mark.extended
-async def test_a_planned_failover_waits_for_the_vote_on_a_transactions_index(nursery, tmp_path) -> None:
-    ours = await start_ours(nursery, tmp_path, 1, replica=True)
-    old, new = (search_service(node.engine).cluster for node in ours.nodes)
-    role = ours.nodes[0].cluster.shard_role
-    assert await pipeline(ours.address, IN_WHOLE, CREATE, "FT.DROPINDEX i") == [b"OK"] * 3
-    await until(lambda: len(role.election.shard.in_sync) == 2)
-    is_settled, polls = old.is_settled, []
-    old.is_settled = lambda slots: polls.append(slots) or is_settled(slots)
-
-    async with old._changing:  # delays the vote
-        assert (await pipeline(ours.address, IN_WHOLE, "MULTI", CREATE, "EXEC"))[-1] == [b"OK"]
-        await run(ours.addresses[1], "CLUSTER FAILOVER")
-        await until(lambda: len(polls) > 10 or new.leads(1), "the handover waits, or is over")
-
-    await until(lambda: new.leads(1), "the failover")
-    assert await pipeline(ours.addresses[1], IN_WHOLE, "FT._LIST") == [b"OK", [b"i"]]
-    await until(lambda: ours.nodes[0].replication.link_up, "the old primary follows")
-    assert ours.nodes[1].replication.feeder.full_sync_count == 0
-
-
-@pytest.mark.extended
-@pytest.mark.known_failure(
-    "a forced failover undoes a change that the voters lack", match="^the index is gone"
-)
-async def test_an_index_of_a_transaction_survives_a_failover_before_its_vote(nursery, tmp_path) -> None:
-    ours = await start_ours(nursery, tmp_path, 1, replica=True)
-    old, new = (search_service(node.engine).cluster for node in ours.nodes)
-    assert await pipeline(ours.address, IN_WHOLE, CREATE, "FT.DROPINDEX i") == [b"OK"] * 3
-
-    async with old._changing:  # delays the vote
-        replies = await pipeline(ours.address, IN_WHOLE, "MULTI", CREATE, WRITES[0], "EXEC", "WAIT 1 0")
-        assert replies[-2:] == [[b"OK", 1], 1]
-        await run(ours.addresses[1], "CLUSTER FAILOVER FORCE")
-        await until(lambda: new.leads(1) and not old.leads(1), "the failover")
-
-    await until(lambda: old.is_settled([home_of(1)]))
-    assert await pipeline(ours.addresses[1], IN_WHOLE, "FT._LIST") == [b"OK", [b"i"]], "the index is gone"
-
-
-@pytest.mark.extended
-@pytest.mark.known_failure("two indexes get the catalog's last place", match="^the index is gone")
-async def test_an_index_of_a_transaction_survives_a_race_at_the_limit(nursery, tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("node.search.catalog.INDEXES_MAX", 1)
-    ours = await start_ours(nursery, tmp_path, 2)
-    at = home_of(1) // 8192
-    home, catalog = ours.addresses[at], search_service(ours.nodes[at].engine).cluster
-
-    async with catalog._changing:  # delays the vote
-        assert (await pipeline(home, IN_WHOLE, "MULTI", CREATE, "EXEC"))[-1] == [b"OK"]
-        await call(ours.addresses[1 - at], CREATE)
-
-    await until(lambda: catalog.is_settled([home_of(1)]))
-    assert await pipeline(home, IN_WHOLE, "FT._LIST") == [b"OK", [b"i"]], "the index is gone"
-
-
 async def test_database_0_finds_no_key_of_a_whole_database_with_any_number(nursery, tmp_path) -> None:
     ours = await start_ours(nursery, tmp_path, 1, "databases=2000")
     await run(ours.address, CREATE, *(f"HSET {{db{number}}}:a n 1" for number in (1, 1999, 2000)))
