@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
 
 ROOT_PATHS: Final = (b"$", b".")
+OTHER_TYPE: Final = (b"-Existing key has wrong Redis type", b"-WRONGTYPE")  # RedisJSON's, and that of 0.12
 
 AskEach = Callable[[Sequence[tuple[int, bytes]]], Awaitable[list[bytes]]]  # requests, each with its slot
 
@@ -83,7 +84,7 @@ async def _try_documents(
 
     copies: list[Sequence[bytes]] = []
     for key, reply in zip(reads, found, strict=True):
-        if reply.startswith(b"-Existing key has wrong Redis type"):
+        if reply.startswith(OTHER_TYPE):
             copies.append((b"SET", key, b""))
         elif reply.startswith(b"-"):
             return reply
