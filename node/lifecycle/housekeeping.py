@@ -1,7 +1,7 @@
 """Background work in short steps between requests: freeing memory, active expiry and eviction.
 
     job                                   one slice                    described in
-    shrinking the ring of effects         Effects.release_some         effects.pyx
+    shrinking the ring of effects         Effects.release_some         structures/effects.pyx
     counts and quotas of namespaces       Namespaces.work_some         namespaces.pyx
     eviction above maxmemory              Evictor.evict_some           evictor.pyx
     moving values to disk                 Tier.work_some               tiering/tier.pyx

@@ -12,20 +12,13 @@ from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.data.rdb import Decoder, SnapshotWriter
 from node.engine.json.documents import PathReader
+from tests.node.engine.json.lines import ask, requests
 from tests.support.halts import Intruders
 from tests.support.oracle import Ours
-from tests.support.protocol import request
 
 DOCUMENT = '{"n":1,"x":2.50,"s":"é","t":true,"a":[1,{"p":1,"q":[2]},3.0],"o":{"n":9,"a":[],"it\'s":null}}'
 TOO_DEEP = "-ERR recursion limit exceeded"
 TOO_LARGE = "-LIMIT Document size limit is exceeded"
-
-
-def ask(ours: Ours, line: str) -> str:
-    """The reply on one line, without the lengths of strings."""
-    lines = ours.call(*line.encode().split(b" ")).decode().split("\r\n")[:-1]
-    return " ".join(each for each in lines if not (each.startswith("$") and each[1:].isdigit()))
-
 
 REPLIES = r"""
 GET k x => 2.5
@@ -277,10 +270,6 @@ def stream_of(ours: Ours, line: str) -> bytes:
     offset = ours.engine.effects.offset
     assert not ask(ours, line).startswith("-")
     return ours.engine.effects.read(offset, 1 << 20)
-
-
-def requests(lines: str) -> bytes:
-    return b"".join(request(line.encode().split()) for line in lines.split("; "))
 
 
 @pytest.mark.parametrize("line", ["JSON.SET k $ [2]", "JSON.MSET k . [2]"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.engine.requests.followed_stream import applying_session
-from tests.node.engine.json.test_json_commands import ask, requests
+from tests.node.engine.json.lines import ask, requests
 from tests.support.oracle import Ours
 
 # Each line has a document, a write, and the document after it.
