@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Collection, Iterator
+from collections.abc import AsyncGenerator, Callable, Collection
 from contextlib import aclosing
 from typing import Final
 
 from client.errors import Failed
-from client.inspection.databases import held_by
 from client.inspection.node_view import NodeView
 from deploy.backups.verify import left_behind_line
 from deploy.following.sample import READS
-from deploy.following.side import Layout, Side, Words, databases
-from node.engine.structures.whole_databases import prefix_of
+from deploy.following.side import Layout, Side, Words, used_databases
 
 SCAN_KEYS: Final = 2_000  # one SCAN blocks the source for about a millisecond
 
@@ -23,7 +21,8 @@ async def list_left_behind(source: Layout, types: Collection[str], say: Callable
         count = 0
         try:
             for node in source.primaries:
-                for database, select in _selections(node):
+                for database in used_databases(source, node):
+                    select = source.selecting(database)
                     async for names in _pages(source.side, node, select, "TYPE", type_name):
                         for name in names:
                             say(left_behind_line(database, name, type_name))
@@ -43,7 +42,7 @@ async def require_loadable(old: Layout, new: Layout) -> None:
     if old.primaries[0].version or "valkey_version" in old.primaries[0].info:
         return
     for node in new.primaries:
-        for _, select in _selections(node):
+        for select in map(new.selecting, used_databases(new, node)):
             async with aclosing(_pages(new.side, node, select, "TYPE", "bloomfltr")) as pages:
                 async for _ in pages:
                     raise Failed(f"{old.side} cannot load the Bloom filters of {new.side}")
@@ -55,7 +54,7 @@ async def foreign_type(server: Layout) -> str:
     (modules,) = await side.pipeline(node.address, [("MODULE", "LIST")])
     if node.version or not modules:  # each Redis that has arrays lists a module too
         return ""
-    for _, select in _selections(node):
+    for select in map(server.selecting, used_databases(server, node)):
         async with aclosing(_pages(side, node, select)) as pages:
             async for names in pages:
                 kinds = await side.pipeline(node.address, [*select, *(("TYPE", name) for name in names)])
@@ -63,15 +62,6 @@ async def foreign_type(server: Layout) -> str:
                     if isinstance(kind, bytes) and kind not in READS and kind != b"none":
                         return kind.decode(errors="replace")
     return ""
-
-
-def _selections(node: NodeView) -> Iterator[tuple[int, list[Words]]]:
-    """Each database of which this node has keys, and the commands that enter it."""
-    for number in databases(node):
-        yield number, [("SELECT", number)] if number else []
-    for each in held_by(node):
-        if each.kind == "whole":
-            yield each.number, [("CLIENT", "PREFIX", prefix_of(each.number))]
 
 
 async def _pages(

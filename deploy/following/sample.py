@@ -16,7 +16,7 @@ from client.resp import ErrorReply, Reply
 from deploy.following.follower import read_progress
 from deploy.following.side import Layout, Words, databases, for_each, used_databases
 from gossip.slots import slot_of
-from node.engine.structures.whole_databases import home_of, prefix_of
+from node.engine.structures.whole_databases import home_of
 
 # Writers wait during the comparison, so large values are compared by length, strings also by their start.
 VALUE_BYTES_MAX: Final = 16_384
@@ -227,7 +227,5 @@ def _digest(kind: bytes, size: Reply, value: Reply) -> bytes:
 
 
 async def _ask(side: Layout, node: NodeView, database: int, commands: Sequence[Words]) -> list[Reply]:
-    select: list[Words] = [("SELECT", database)] if database else []
-    if side.is_whole_database(database):
-        select = [("CLIENT", "PREFIX", prefix_of(database))]
+    select = side.selecting(database)
     return (await side.side.pipeline(node.address, [*select, *commands]))[len(select) :]

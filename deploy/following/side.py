@@ -22,6 +22,7 @@ from client.tls import using_tls
 from client.topology import Address
 from deploy.operations.monitor import read_monitor
 from gossip.slots import SLOT_COUNT
+from node.engine.structures.whole_databases import prefix_of
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -140,6 +141,12 @@ class Layout:
         if "grapevine_databases_spread" not in node.info:  # before 0.8
             return number >= max(1, node.number("grapevine_follow_databases"))
         return layout_of(node).is_whole(number)
+
+    def selecting(self, number: int) -> list[Words]:
+        """The commands that take a new connection to a node into this database."""
+        if self.is_whole_database(number):
+            return [("CLIENT", "PREFIX", prefix_of(number))]
+        return [("SELECT", number)] if number else []
 
     @property
     def is_sealed(self) -> bool:

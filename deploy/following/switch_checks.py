@@ -142,8 +142,9 @@ async def _replicates_scripts(source: Layout) -> bool:
 
 
 async def _is_open(side: Layout) -> bool:
+    stranger = replace(side.side, login=Login())
     try:
-        await replace(side.side, login=Login()).call(side.primaries[0].address, "DBSIZE")
+        replies = await stranger.pipeline(side.primaries[0].address, [*side.selecting(0), ("DBSIZE",)])
     except Failed:
         return False
-    return True
+    return not isinstance(replies[-1], ErrorReply)

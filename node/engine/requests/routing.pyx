@@ -47,10 +47,19 @@ cdef bint _publishes_anywhere(Call call, Command command) except -1:
     return call.running_script_or_multi or getattr(call, "in_transaction", False)
 
 
+# A cluster client would find a whole database empty with DBSIZE, KEYS, SCAN or RANDOMKEY. So it gets the error that a key gets.
+cdef bytes _listing_refusal(Call call, Command command):
+    if not call.engine.closed_spread[call.database & 1023] or not command.flags & FLAG_READONLY:
+        return None
+    return closed_refusal(call, command.flags) if call.proxy_layout is None else None
+
+
 # FLUSHDB, DBSIZE and the like have no key, but a whole database has a slot. A former owner would find it empty, and a proxy would
 # pass that on. A tool may ask every node, and a slot that moves key by key has a part at its target.
 cdef bytes _route_whole(Call call, Command command, int modes):
-    if whole_database(call) < 0 or not (call.running_script_or_multi or getattr(call, "name", None) == ROUTER_NAME):
+    if whole_database(call) < 0:
+        return _listing_refusal(call, command)
+    if not (call.running_script_or_multi or getattr(call, "name", None) == ROUTER_NAME):
         return None
     return route_slot(call, <int> call.key_prefix.slot, command.flags, modes | ROUTE_ASKING, [])
 
