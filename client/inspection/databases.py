@@ -18,6 +18,10 @@ if TYPE_CHECKING:
 
 FULL: Final = 0.9  # of a shard's memory
 ALMOST_EMPTY: Final = 0.5
+WHOLE_FOR_CLUSTER_CLIENTS: Final = (
+    "database 0 is whole, so cluster clients get errors from the nodes, and at a router's first port. To"
+    " serve them there, run: grapevine database spread 0"
+)
 _FIELD: Final = re.compile(r"(spread|whole|hidden)_db(\d+)")
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.errors import Failed
-from client.inspection.databases import Database
+from client.inspection.databases import WHOLE_FOR_CLUSTER_CLIENTS, Database
 from client.inspection.discovery import discover, explain_missing_tls, explain_no_answer
 from client.inspection.failover_history import collect
 from client.inspection.namespace_usage import Usage
@@ -165,6 +165,8 @@ def _notes(report: ClusterStatus) -> Iterator[str]:
         for kind in ("plain", "cluster"):
             if addresses := [each[kind] for each in report.routers if each[kind]]:
                 yield f"{kind} clients: {', '.join(addresses)}"
+    if report.refuses_cluster_clients:
+        yield WHOLE_FOR_CLUSTER_CLIENTS
 
     if report.shape is not None and report.shape.to_do:
         yield f"scaling to {Shape(report.shape.shards, report.shape.replicas)}: {report.shape.to_do}"

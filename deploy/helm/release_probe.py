@@ -3,7 +3,7 @@
 It also says whether the release survives the loss of a machine or a zone. A "no" does not fail the test,
 because a small Kubernetes cluster cannot do better.
 
-grapevine -m deploy.helm.release_probe redis|memcached|manage HOST PORT KEYS_DIRECTORY
+grapevine -m deploy.helm.release_probe redis|memcached|manage HOST PORT KEYS_DIRECTORY [PROXY_PORT]
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import trio
 from client.call import call, connect
 from client.connection import NoAnswer
 from client.errors import Failed
-from client.inspection.databases import selection_of
+from client.inspection.databases import WHOLE_FOR_CLUSTER_CLIENTS, selection_of
 from client.inspection.discovery import members_at
 from client.inspection.machine_loss import machine_loss, zone_loss
 from client.login import Login, log_in_as
@@ -48,29 +48,53 @@ async def _wait_reachable(address: Address) -> None:
                 return
 
 
-async def _probe_redis(entry: Address, prefix: str) -> str:
+async def _probe_redis(entry: Address, proxy: Address | None, prefix: str) -> str:
+    """`proxy`: the Service's port for plain clients, if it has one."""
     await _wait_reachable(entry)
-    ranges = [(0, SLOT_COUNT - 1, entry)]
     slots = await call(entry, "CLUSTER", "SLOTS", timeout_ms=TIMEOUT_MS)
-    if isinstance(slots, list):
-        ranges = [(each.first, each.last, each.primary) for each in parse_slots(slots, entry)]
-    if missing := SLOT_COUNT - sum(last - first + 1 for first, last, _ in ranges):
+    if not isinstance(slots, list):  # it shows no cluster
+        await _write_and_read(entry, prefix)
+        return "wrote and read a key"
+
+    ranges = parse_slots(slots, entry)
+    if missing := SLOT_COUNT - sum(each.last - each.first + 1 for each in ranges):
         raise Failed(f"{missing} slots have no primary")
-    primaries = {primary: range(first, last + 1) for first, last, primary in ranges}
-    for primary, owned in primaries.items():
+    primaries = {each.primary: range(each.first, each.last + 1) for each in ranges}
+
+    spread = await _spread_databases(entry)
+    written = []
+    for primary, owned in primaries.items() if spread else ():
         await _wait_reachable(primary)
         key = next(key for key in (f"{prefix}:{n}" for n in count()) if slot_of(key.encode()) in owned)
-        async with connect(primary, TIMEOUT_MS) as node:
-            now = await selection_of(node)
-            if now is not None and now.layout is not None and now.layout.is_whole(0):
-                if not now.layout.spread:
-                    return "every database is whole, and every slot has a primary"
-                await node.request("SELECT", min(now.layout.spread))
-            if isinstance(reply := await node.request("SET", key, prefix, "EX", EXPIRY_S), ErrorReply):
-                raise Failed(f"{primary} answers SET with: {reply.text}")
-            if (value := await node.request("GETDEL", key)) != prefix.encode():
-                raise Failed(f"{primary} acknowledged a write and returned {value!r}")
-    return f"wrote and read a key at {', '.join(map(str, primaries))}"
+        await _write_and_read(primary, key, min(spread))
+        written.append(primary)
+    if proxy is not None:
+        await _write_and_read(proxy, prefix)
+        written.append(proxy)
+
+    result = "every slot has a primary"
+    if written:
+        result = f"wrote and read a key at {', '.join(map(str, written))}"
+    if 0 not in spread:
+        result += f"\n{WHOLE_FOR_CLUSTER_CLIENTS}"
+        result += f"\nuntil then, clients must connect to {proxy}" if proxy else ""
+    return result
+
+
+async def _spread_databases(entry: Address) -> frozenset[int]:
+    async with connect(entry, TIMEOUT_MS) as router:
+        now = await selection_of(router)
+    return frozenset({0}) if now is None or now.layout is None else now.layout.spread
+
+
+async def _write_and_read(address: Address, key: str, database: int = 0) -> None:
+    async with connect(address, TIMEOUT_MS) as server:
+        if database:
+            await server.request("SELECT", database)
+        if isinstance(reply := await server.request("SET", key, key, "EX", EXPIRY_S), ErrorReply):
+            raise Failed(f"{address} answers SET with: {reply.text}")
+        if (value := await server.request("GETDEL", key)) != key.encode():
+            raise Failed(f"{address} acknowledged a write and returned {value!r}")
 
 
 async def _what_it_survives(entry: Address) -> str:
@@ -108,7 +132,7 @@ def use_keys(keys: Path) -> None:
         speak_tls(trusting(str(keys / "ca.crt")))
 
 
-def main(protocol: str, entry: Address, keys: Path) -> int:
+def main(protocol: str, entry: Address, keys: Path, proxy_port: int = 0) -> int:
     """Prints the result and returns the exit status. `keys`: as for `use_keys`."""
     use_keys(keys)
     key = f"grapevine:helm-test:{secrets.token_hex(8)}"
@@ -118,7 +142,8 @@ def main(protocol: str, entry: Address, keys: Path) -> int:
         elif protocol == "memcached":
             result = _probe_memcached(entry, key)
         else:
-            result = trio.run(_probe_redis, entry, key)
+            proxy = Address(entry.host, proxy_port) if proxy_port else None
+            result = trio.run(_probe_redis, entry, proxy, key)
             result += f"\n{trio.run(_what_it_survives, entry)}"
     except (Failed, NoAnswer, BadView, OSError, http.client.HTTPException) as error:
         print(f"{entry} does not work: {error}", file=sys.stderr)
@@ -128,4 +153,5 @@ def main(protocol: str, entry: Address, keys: Path) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1], Address(sys.argv[2], int(sys.argv[3])), Path(sys.argv[4])))
+    service = Address(sys.argv[2], int(sys.argv[3]))
+    sys.exit(main(sys.argv[1], service, Path(sys.argv[4]), *map(int, sys.argv[5:])))

@@ -12,7 +12,7 @@ from client.errors import Failed
 from client.inspection.cluster_checks import check_cluster
 from client.inspection.cluster_view import ClusterView, Row, build_rows
 from client.inspection.crashes import recent_crash
-from client.inspection.databases import databases_of
+from client.inspection.databases import databases_of, layout_of
 from client.inspection.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
 from client.inspection.machine_loss import machine_loss
 from client.inspection.member_health import ProblemKind
@@ -45,6 +45,7 @@ class ClusterStatus:
         self.plain = any(each.plain for each in self.views)
         self.endpoints = {at: each.endpoints for at, each in answered.items() if any(each.endpoints.ports())}
         self.routers = _client_addresses(answered)
+        self.refuses_cluster_clients = any(map(_refuses_cluster_clients, self.views))
 
         self.usage = _shard_usage(self.rows, answered)
         self.databases = databases_of(seen)
@@ -82,11 +83,28 @@ def _client_addresses(views: Mapping[Address, NodeView]) -> list[dict[str, str]]
             is_proxy = each.info.get("grapevine_router_mode") == "proxy"
             port = each.client_port if is_proxy else each.number("grapevine_proxy_port")
             plain = str(Address(where.host, port)) if port else ""
-            hides_cluster = is_proxy and each.number("grapevine_router_hides_cluster")
-            cluster = "" if hides_cluster else str(Address(where.host, each.client_port))
+            port = _port_for_cluster_clients(each)
+            cluster = str(Address(where.host, port)) if port else ""
             if (addresses := {"plain": plain, "cluster": cluster}) not in found:  # routers may share them
                 found.append(addresses)
     return found
+
+
+def _port_for_cluster_clients(router: NodeView) -> int:
+    """The router's port at which they can use database 0; 0 if it has none."""
+    hides_cluster = router.number("grapevine_router_hides_cluster")
+    if _refuses_cluster_clients(router):
+        return 0 if hides_cluster else router.number("grapevine_proxy_port")
+    return 0 if hides_cluster and router.info.get("grapevine_router_mode") == "proxy" else router.client_port
+
+
+def _refuses_cluster_clients(view: NodeView) -> bool:
+    """Whether this is a router whose first port leads them to the nodes, which refuse database 0."""
+    if view.role != "router" or view.plain or not layout_of(view).is_whole(0):
+        return False
+    if view.info.get("grapevine_router_mode") != "proxy":
+        return True
+    return bool(view.number("grapevine_proxy_port")) and not view.number("grapevine_router_hides_cluster")
 
 
 def _shard_usage(rows: Sequence[Row], views: Mapping[Address, NodeView]) -> list[dict[str, int]]:

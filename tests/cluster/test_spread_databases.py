@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import json
 import shlex
+import shutil
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -12,8 +15,9 @@ import pytest
 import redis
 
 from client.ports import free_ports
+from client.topology import parse_address
 from node.engine.data.flushing import FEW_KEYS
-from tests.cluster.access import PASSWORD, open_socket
+from tests.cluster.access import PASSWORD, client_options, open_socket
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, process, running_cluster
 from tests.support.oracle import NodeServer, Wire
@@ -83,6 +87,32 @@ def test_cluster_clients_select_the_spread_databases(cluster):
     assert "is whole" in last(cluster.port, "SELECT 14")
     assert last(cluster.proxy_port, "SELECT 15|GET b") == "15"
     assert "database 15 has keys" in run(cluster, "config", "reset", "spread-databases").stderr
+
+
+def test_no_node_lists_a_whole_database_0_as_empty(cluster):
+    ask(cluster.proxy_port, "CONFIG SET spread-databases 1|SET a 1")
+    for request in ("DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "MULTI|DBSIZE"):
+        assert "database 0 is whole" in last(cluster.port, request)
+    assert last(cluster.port, "SELECT 1|DBSIZE") == 0
+    assert ask(cluster.proxy_port, "DBSIZE|KEYS *") == [1, ["a"]]
+
+
+@pytest.mark.parametrize("spread", ["0", "1", "none"])
+def test_status_and_helm_test_say_where_cluster_clients_work(cluster, tmp_path, spread):
+    ask(cluster.proxy_port, f"CONFIG SET spread-databases {spread}")
+    words = ("redis", "127.0.0.1", str(cluster.router_port), str(tmp_path), str(cluster.proxy_port))
+    if access := client_options(cluster.router_port):
+        (tmp_path / "password").write_text(PASSWORD)
+        shutil.copy(access["ssl_ca_certs"], tmp_path / "ca.crt")
+    probe = [sys.executable, "-m", "deploy.helm.release_probe", *words]
+    for done in (run(cluster, "status"), subprocess.run(probe, capture_output=True, text=True, check=False)):
+        assert done.returncode == 0, done.stderr
+        assert ("database 0 is whole" in done.stdout) == (spread != "0")
+
+    (router,) = status(cluster)["routers"]
+    assert router["cluster"].endswith(f":{cluster.router_port if spread == '0' else cluster.proxy_port}")
+    with redis.RedisCluster(*parse_address(router["cluster"]), **access) as client:
+        assert client.set("a", "1")
 
 
 @pytest.mark.parametrize("number", [0, 1])
@@ -202,9 +232,7 @@ def test_status_and_delete_know_each_database(cluster):
     found = status(cluster)
     rows = [(each["number"], each["kind"], each["keys"], each["shard"] > 0) for each in found["databases"]]
     assert rows == [(0, "whole", 3, True), (1, "spread", 2, False), (2, "whole", 1, True)]
-    assert found["routers"] == [
-        {"plain": f"127.0.0.1:{plain}", "cluster": f"127.0.0.1:{cluster.router_port}"}
-    ]
+    assert found["routers"] == [{"plain": f"127.0.0.1:{plain}", "cluster": f"127.0.0.1:{plain}"}]
     sizes = "DBSIZE|SELECT 1|DBSIZE|SELECT 2|DBSIZE"
     for path, left in (("/1", [3, 0, 1]), ("", [0, 0, 1]), ("/2", [0, 0, 0])):
         done = grapevine("delete", "--yes", "--match", "*", "-u", f"redis://127.0.0.1:{plain}{path}")

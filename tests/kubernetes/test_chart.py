@@ -374,6 +374,31 @@ def test_strict_clients_and_helm_test_accept_the_generated_secrets(tmp_path: Pat
         assert "does not work" in failed.stderr
 
 
+@pytest.mark.parametrize(
+    ("values", "first_port", "told"),
+    [
+        ("shards=3", 6379, "If you make database 0 whole, cluster clients"),
+        ("config.spread-databases=0 1", 6379, "If you make database 0 whole, cluster clients"),
+        ("config.spread-databases=1", 6378, "Database 0 is whole, so cluster clients"),
+        ("architecture=proxy,config.spread-databases=none", 6379, "Database 0 is whole, so cluster clients"),
+        ("dropIn=true", 6379, ""),
+        ("architecture=replication", 6379, ""),
+    ],
+)
+def test_the_notes_send_no_client_to_a_port_that_refuses_it(
+    tmp_path: Path, values: str, first_port: int, told: str
+) -> None:
+    # Without a cluster, Helm prints the notes only as a part of an object.
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    template = 'notes: {{ include (print .Template.BasePath "/NOTES.txt") . | toJson }}'
+    (chart / "templates/notes.yaml").write_text(template)
+    words = ["helm", "template", chart, "--show-only=templates/notes.yaml", f"--set={values}"]
+    notes = yaml.safe_load(subprocess.check_output(words, timeout=60))["notes"]
+
+    assert notes.splitlines()[1].endswith(f":{first_port}")
+    assert told in notes if told else "database 0" not in notes.lower()
+
+
 def test_only_the_named_peers_reach_the_console() -> None:
     objects = rendered("--set=networkPolicy.httpClients[0].podSelector.matchLabels.app=prometheus")
     rules = objects["NetworkPolicy/a-grapevine"]["spec"]["ingress"]

@@ -122,6 +122,13 @@ class TestHelm:
         assert "replicasPerShard" in reader.types(in_text("helm show"))
         assert "can I lose a machine? yes: any one of 3" in reader.types(in_text("grapevine status"))
 
+    def test_a_whole_database_0_is_reported(self, reader: Reader) -> None:
+        reader.types(f"{IN_POD}grapevine database whole 0")
+        for command in ("helm test", "grapevine status"):
+            assert "database 0 is whole" in reader.types(f"{in_text(command)} 2>&1")
+        reader.types(f"{IN_POD}grapevine database spread 0")
+        assert "database 0 is whole" not in reader.types(f"{in_text('helm test')} 2>&1")
+
     def test_asking_whether_the_data_fits(self, reader: Reader) -> None:
         reader.types(*commands("kubernetes", "With kubectl, kustomize or Argo CD"))
         assert "cluster_shape_shards:3" in reader.types(f"{IN_POD}redis-cli -p 7000 cluster info")

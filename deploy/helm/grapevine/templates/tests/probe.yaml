@@ -13,7 +13,7 @@ spec:
     - name: test
       {{- include "grapevine.containerSettings" . | nindent 6 }}
       command: [grapevine, -m, deploy.helm.release_probe]
-      args: [{{ $protocol }}, {{ include "grapevine.fullname" . }}-{{ $service.name }}, {{ quote $service.port }}, /etc/grapevine/keys]
+      args: [{{ $protocol }}, {{ include "grapevine.fullname" . }}-{{ $service.name }}, {{ quote $service.port }}, /etc/grapevine/keys, {{ quote $layout.proxyPort }}]
       resources: {{- toYaml .Values.router.resources | nindent 8 }}
       volumeMounts:
         - {name: keys, mountPath: /etc/grapevine/keys, readOnly: true}
