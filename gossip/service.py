@@ -239,6 +239,12 @@ class Service(Membership):
         return self._state_writer.directory
 
     @property
+    def has_moved(self) -> bool:
+        """Whether this member announced another host in its previous run."""
+        before = self._state_writer.saved_state.address
+        return before is not None and before[0] != self.core.meta.host
+
+    @property
     def seeds(self) -> list[Address]:
         """`join` without our own addresses."""
         ours = ((self._me.host, self._me.bind_port or self.bus_port), self.core.meta.bus_address)

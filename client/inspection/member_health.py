@@ -59,6 +59,7 @@ class ProblemKind(Enum):
     JOIN_REFUSED = "could not join the cluster"
     CANNOT_VOTE = "cannot vote so soon after a restart"
     NO_ROLE = "is neither a primary nor a replica yet"
+    NAME_NOT_IN_DNS = "waits until its name leads to its address in DNS, and in the caches of clients"
 
     # Found by comparing members: health.py.
     NO_ANSWER = "does not answer"

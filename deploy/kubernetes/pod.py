@@ -4,6 +4,7 @@ No launcher assigns roles, and addresses change with each start. So, beyond `gra
 router`, the process
 
     discovers its peers   by resolving their pod names until it has met them (peer_search.py)
+    announces its name    to cluster clients, once DNS has it (own_name.py)
     chooses its role      slots, or a primary to replicate (node/slots/first_role.py)
     sets maxmemory        to a share of the container's memory limit (memory_limit.py)
     protects its shard    if it is told to stop with the last copy (last_copy.py)
@@ -34,10 +35,11 @@ from deploy.kubernetes.fit import find_shortage
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
+from deploy.kubernetes.own_name import announce_name
 from deploy.kubernetes.peer_search import PeerSearch
 from deploy.kubernetes.pod_shape import PodShape, usage_of
 from deploy.kubernetes.removal import Removal
-from deploy.kubernetes.router_turn import CALM_S, TLS_CALM_S, RouterTurn
+from deploy.kubernetes.router_turn import CALM_S, NAMED_CALM_S, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.kubernetes.stateful_set import MACHINE_VARIABLE, StatefulSet
 from gossip.machine import UNKNOWN_MACHINE
@@ -48,10 +50,12 @@ from gossip.slots import SLOT_COUNT
 from gossip.state import StateError
 from gossip.topology import Topology
 from node.backups.offsite import password_of
+from node.cluster.announcement import PREFERRED
 from node.cluster.gossip_keys import PARAMETER
 from node.config.argument_parser import Parser
 from node.config.config import Config, ConfigError, StartError
 from node.config.config_file import read_password_file
+from node.engine.data.database_layout import NONE
 from node.engine.memory.alloc import keep_pages
 from node.engine.requests.reply import CommandError
 from node.halting import hold_during_halts
@@ -142,8 +146,9 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
             options.set += [f"requirepass={password}", *_member_login(options.password_file, password, given)]
         elif options.password_file and options.password_file.exists():
             log.warning("%s is empty, so it sets no password: check its Secret", options.password_file)
-        if options.tls_dir:
-            options.set = [*_tls_settings(options.tls_dir, options.port), *options.set]
+        tls = _tls_settings(options.tls_dir, options.port) if options.tls_dir else ()
+        has_names = _clients_use_names(given, options, nodes[0], has_tls=bool(tls))
+        options.set = [*tls, *([f"{PREFERRED}=hostname"] if tls or has_names else []), *options.set]
         if options.encryption_key_file and options.encryption_key_file.exists():
             options.set.append(f"encryption-key-file={options.encryption_key_file}")
         is_node, fixed = options.kind == "node", "maxmemory" in given.on_command_line
@@ -159,6 +164,7 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
                 shape,
                 memory,
                 fixed,
+                has_names,
                 mendable=(ConfigError, StartError, StateError, OSError),
             )
     except (ConfigError, StartError, StateError, ShapeError, OSError) as error:
@@ -189,8 +195,8 @@ def _nodes(text: str) -> tuple[str, int]:
 
 
 def _tls_settings(directory: Path, port: int) -> tuple[str, ...]:
-    """The settings that switch a pod's usual port to TLS. Clients are redirected by host name, because pod
-    addresses change and no certificate lists them."""
+    """The settings that switch a pod's usual port to TLS. The pod announces its name from the start,
+    because no certificate lists its address."""
     if not (directory / "tls.crt").exists():
         return ()
     for name in ("tls.key", "ca.crt"):
@@ -206,8 +212,21 @@ def _tls_settings(directory: Path, port: int) -> tuple[str, ...]:
         "tls-replication=yes",
         "tls-cluster=yes",
         f"cluster-announce-hostname={socket.getfqdn()}",
-        "cluster-preferred-endpoint-type=hostname",
     )
+
+
+def _clients_use_names(given: Config, options: argparse.Namespace, domain: str, *, has_tls: bool) -> bool:
+    """Whether clients connect to the nodes themselves, and by the names of their pods."""
+    is_named_by_service = f"{socket.getfqdn().partition('.')[2]}.".startswith(f"{domain}.")
+    has_other_address = given.text("cluster-announce-ip") not in ("", os.environ.get("POD_IP"))
+    if not is_named_by_service or has_other_address or given.text("cluster-announce-hostname"):
+        return False
+
+    if options.cluster_mode == "disabled":  # Sentinel clients ask a Service for each new address
+        return has_tls and options.replicas > 0
+    if given.text("spread-databases") == NONE:  # as in a drop-in, only routers serve clients
+        return False
+    return has_tls or PREFERRED not in given.given or given.text(PREFERRED) == "hostname"
 
 
 def _check_keys(config: Config) -> None:
@@ -260,7 +279,12 @@ def _account() -> ServiceAccount | None:
 
 
 async def _live(
-    process: Node | Router, nodes: tuple[str, int], shape: Shape, memory: MemoryLimit | None, fixed: bool
+    process: Node | Router,
+    nodes: tuple[str, int],
+    shape: Shape,
+    memory: MemoryLimit | None,
+    fixed: bool,
+    has_names: bool,
 ) -> None:
     hold_during_halts()
     account = _account()
@@ -268,7 +292,7 @@ async def _live(
         recording_events(account, socket.gethostname(), os.environ.get("POD_UID", "")) as record,
         trio.open_nursery() as nursery,
     ):
-        nursery.start_soon(_find_part, process, nodes, shape, account, record)
+        nursery.start_soon(_find_part, process, nodes, shape, has_names, account, record)
         if memory is not None and isinstance(process, Node):
             usage = partial(usage_of, process)
             nursery.start_soon(partial(memory.watch, process.config, record, usage, fixed=fixed))
@@ -284,6 +308,7 @@ async def _find_part(
     process: Node | Router,
     nodes: tuple[str, int],
     shape: Shape,
+    has_names: bool,
     account: ServiceAccount | None,
     record: Record,
 ) -> None:
@@ -306,9 +331,11 @@ async def _find_part(
             nursery.start_soon(removal.find_service)
             nursery.start_soon(last_copy.run)
             nursery.start_soon(pod_shape.run)
+            if has_names:  # before the role, so that a new cluster's first clients get no addresses
+                await announce_name(socket.getfqdn(), process.cluster, process.config)
             await _take_part(process, service, shape, pod_shape)
         elif MACHINE_VARIABLE in os.environ:  # manifests of 0.8 give a router no time to wait
-            calm_s = TLS_CALM_S if process.config.integer("tls-port") else CALM_S
+            calm_s = NAMED_CALM_S if has_names else CALM_S
             turn = RouterTurn(service, StatefulSet(account, nodes[0].partition(".")[0]), _grace_s(), calm_s)
             process.before_drain = partial(_wait_for_turn, turn, account)
             await turn.run()

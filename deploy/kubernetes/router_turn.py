@@ -24,7 +24,7 @@ log = logging.getLogger("grapevine.pod")
 POLL_INTERVAL_S: Final = 1.0
 # Longer than the manifests' pause between two nodes.
 CALM_S: Final = 15.0
-TLS_CALM_S: Final = 50.0
+NAMED_CALM_S: Final = 50.0  # a node first waits until its name leads to it (own_name.py)
 
 
 class RouterTurn:

@@ -49,6 +49,7 @@ class ClusterMember:
         self.health = health
         self.background_jobs = background_jobs
         self.preferred_endpoint = "ip"
+        self.awaits_name = False  # its host name may not lead clients to it yet
         self.meeting: Callable[[str], AbstractContextManager[object]] = nullcontext  # around a CLUSTER MEET
         self.tags: TagInvalidator | None = None
         self.on_handover: Callable[[], Awaitable[Reply]] | None = None  # of a router with a primary endpoint

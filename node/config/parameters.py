@@ -542,8 +542,8 @@ CLUSTER_PARAMETERS = (
     Parameter(
         "cluster-preferred-endpoint-type", Choice(("ip", "hostname", "unknown-endpoint")), "ip",
         doc="How MOVED, ASK, CLUSTER SLOTS and CLUSTER SHARDS name a member. `ip`: by its address."
-        " `hostname`: by its `cluster-announce-hostname`. `unknown-endpoint`: by port only, so the client"
-        " reuses the host that it is connected to.",
+        " `hostname`: by its `cluster-announce-hostname`, or by its address if it has none."
+        " `unknown-endpoint`: by port only, so the client reuses the host that it is connected to.",
     ),
     Parameter(
         "cluster-port", _PORT, 0, runtime=False, per_process=True,

@@ -61,6 +61,8 @@ def _problem(process: ProcessContext) -> ProblemKind | None:
     if isinstance(member, ClusterNode):
         if member.replication.ending:
             return ProblemKind.STOPPING
+        if member.awaits_name:
+            return ProblemKind.NAME_NOT_IN_DNS
         if process.is_replica:
             return _copy_missing(process) or _disk_failed(process) or _unelectable(member)
         if not member.election.leads:

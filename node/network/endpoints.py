@@ -55,10 +55,13 @@ def member_address(member: MemberView) -> Address:
 
 
 def endpoint(member: MemberView, preferred: str) -> str | None:
-    """The host to give clients for a member. None means that they keep the host they already use."""
+    """The host to give clients for a member. None means that they keep the host they already use.
+
+    For a member without a host name, Redis gives `?`, which no client can reach.
+    """
     if preferred == "unknown-endpoint":
         return None
-    return (member.hostname or "?") if preferred == "hostname" else member.host
+    return (member.hostname or member.host) if preferred == "hostname" else member.host
 
 
 def redirection(member: MemberView, preferred: str, *, secure: bool = False) -> bytes:

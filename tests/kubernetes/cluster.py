@@ -88,7 +88,7 @@ class Kubernetes:
             finally:
                 process.kill()
 
-    def wait_ready(self, *, within_s: float = 60.0) -> None:
+    def wait_ready(self, *, within_s: float = 90.0) -> None:
         """Until each pod that is wanted is there and ready."""
 
         def whole() -> bool:

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import base64
-import io
 import json
 import time
-import zipfile
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
-from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -30,8 +27,6 @@ VALUES = (
 PASSWORD = "hush"
 SECURED = f"auth.enabled=true,auth.password={PASSWORD},tls.enabled=true"
 LOGIN = ("--password-file=/etc/grapevine/keys/password", "--cacert=/etc/grapevine/keys/ca.crt")
-# The image has neither the tests nor redis-py, so the client's pod gets them as an archive.
-TENANT = "/tmp/tenant.zip"
 WAIT_MAX_S = 10  # for a busy machine. A cluster that depends on a pod's return takes longer
 SETTLE_S = 120
 COLUMNS = (
@@ -59,18 +54,6 @@ class Layout:
         return self.shards == 1 and not self.is_drop_in
 
 
-def _packed_tenant() -> bytes:
-    packed = io.BytesIO()
-    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as archive:
-        archive.writestr(
-            "__main__.py", "import grapevine, runpy; runpy.run_module('tenant', run_name='__main__')"
-        )
-        archive.write(Path(__file__).with_name("tenant.py"), "tenant.py")
-        for file in metadata.files("redis"):
-            archive.write(file.locate(), str(file))
-    return packed.getvalue()
-
-
 class FilledRelease:
     """Attributes:
     rows: the operations so far, see COLUMNS.
@@ -88,13 +71,10 @@ class FilledRelease:
         space.start_client()
         space.wait_ready()
         self._server = json.dumps(asdict(self._find_server()))
-        self._in_client("sh", "-c", f"base64 -d >{TENANT}", text=base64.b64encode(_packed_tenant()).decode())
-        self._in_client("python", TENANT, "fill", self._server, self._keys)
+        self._tenant = space.copy_program(Path(__file__).with_name("tenant.py"))
+        self.space.in_python_container("python", self._tenant, "fill", self._server, self._keys)
         for shard in self.status()["shards"]:
             assert 0.65 < shard["bytes"] / shard["bytes_max"] < 0.85, shard
-
-    def _in_client(self, *words: str, text: str = "") -> None:
-        self.space.kubectl("exec", "-i", "client", "--container=python", "--", *words, text=text)
 
     def _find_server(self) -> Server:
         host, port = ("grapevine-primary", 6379) if self.layout.is_group else ("grapevine-client", 6378)
@@ -103,14 +83,14 @@ class FilledRelease:
         if not self.layout.is_secured:
             return Server(host, port, has_several_routers=True)
         ca = self.space.kubectl("get", "secret", "grapevine-tls", "-o", r"jsonpath={.data.ca\.crt}")
-        self._in_client("tee", "/tmp/ca.crt", text=base64.b64decode(ca).decode())
+        self.space.in_python_container("tee", "/tmp/ca.crt", text=base64.b64decode(ca).decode())
         return Server(host, port, PASSWORD, "/tmp/ca.crt", has_several_routers=True)
 
     @contextmanager
     def operation(self, name: str, harm: Harm = Harm.NONE) -> Iterator[None]:
         """The application works during the block, and until the cluster is what the values say."""
         began_s = time.monotonic()
-        words = (TENANT, "work", self._server, self._keys, str(harm.value))
+        words = (self._tenant, "work", self._server, self._keys, str(harm.value))
         with self.space.running_python(words, "working") as finish:
             yield
             self.settle()

@@ -6,13 +6,17 @@ GRAPEVINE_IMAGE=NAME:TAG    our image where that cluster finds it
 
 from __future__ import annotations
 
+import base64
+import io
 import json
 import os
 import secrets
 import subprocess
 import time
+import zipfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from importlib import metadata
 from pathlib import Path
 
 import pytest
@@ -140,7 +144,7 @@ class Namespace:
         """Changes these values of the release and keeps the others."""
         return self.helm("upgrade", "grapevine", str(CHART), "--reuse-values", f"--set={values}", fails=fails)
 
-    def wait_ready(self, within_s: float = 180) -> None:
+    def wait_ready(self, within_s: float = 400) -> None:
         """Until each pod that is wanted is there, of the newest kind, and ready."""
         for name in self.kubectl("get", "statefulsets", "-o", "name").split():
             done = self._run(("rollout", "status", name, f"--timeout={within_s:g}s"), "", within_s + 10)
@@ -202,6 +206,23 @@ class Namespace:
     def client(self, *words: str, within_s: float = 60) -> str:
         """What a program answers that runs in a pod beside the cluster."""
         return self.kubectl("exec", "client", "--container=redis", "--", *words, within_s=within_s)
+
+    def in_python_container(self, *words: str, text: str = "") -> None:
+        self.kubectl("exec", "-i", "client", "--container=python", "--", *words, text=text)
+
+    def copy_program(self, module: Path) -> str:
+        """Gives the client's pod a module and redis-py, which the image lacks. Returns the path to run."""
+        packed = io.BytesIO()
+        with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as archive:
+            start = f"import grapevine, runpy; runpy.run_module({module.stem!r}, run_name='__main__')"
+            archive.writestr("__main__.py", start)
+            archive.write(module, module.name)
+            for file in metadata.files("redis"):
+                archive.write(file.locate(), str(file))
+
+        path, text = f"/tmp/{module.stem}.zip", base64.b64encode(packed.getvalue()).decode()
+        self.in_python_container("sh", "-c", f"base64 -d >{path}", text=text)
+        return path
 
     def keys(self, *entry: str) -> Callable[[], bool]:
         """Writes some through that client, and says whether they are all there."""

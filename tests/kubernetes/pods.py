@@ -203,7 +203,7 @@ class Running:
     def write_hosts(self, lines: list[str]) -> None:
         spec, hosts = self.item["spec"], self.directory / "hosts"
         full = f"{self.name}.{spec.get('subdomain')}.{self.key[1]}.{DOMAIN}"
-        own = f"{self.address} {full} {self.name}"
+        own = f"{self.address} {full} {self.name} {full}."  # a pod asks DNS with the last dot
         text = "\n".join([own, *(line for line in lines if f" {full} " not in line)]) + "\n"
         with suppress(FileNotFoundError):  # it has ended
             write_in_place(hosts, text)

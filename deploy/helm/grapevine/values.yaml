@@ -48,7 +48,7 @@ resources: # of each node. Avoid a CPU limit: a throttled node loses its lease
   limits: {memory: 1Gi}
 memoryPercent: 75 # share of the memory limit for keys and values
 maxmemory: "" # a fixed amount instead, such as 700mb
-minReadySeconds: null # pause between nodes in a rollout: 5, or 35 with TLS, to outlast cached DNS records
+minReadySeconds: null # pause in a rollout after a node is ready: 5
 terminationGracePeriodSeconds: null # of nodes: 3600 with rbac.create, else 600. The last copy of a shard waits about this long for a replica
 
 router:

@@ -96,7 +96,7 @@ name, look_up = sys.argv[1], socket.getaddrinfo
 socket.gethostname = lambda: name
 socket.getfqdn = lambda: name + ".pods"
 def getaddrinfo(host, *rest, **options):
-    text = host.decode() if isinstance(host, bytes) else host or ""
+    text = (host.decode() if isinstance(host, bytes) else host or "").removesuffix(".")
     return look_up(f"127.0.0.{int(text[5:-5]) + 2}" if text.endswith(".pods") else host, *rest, **options)
 socket.getaddrinfo = getaddrinfo
 sys.exit(main(sys.argv[2:]))

@@ -90,4 +90,4 @@ def test_redirections_follow_the_preferred_type() -> None:
         b"one.example:7000",
         b":7000",
     ]
-    assert redirection(MemberView("a", "10.0.0.1", 7000, 17000), "hostname") == b"?:7000"
+    assert redirection(MemberView("a", "10.0.0.1", 7000, 17000), "hostname") == b"10.0.0.1:7000"

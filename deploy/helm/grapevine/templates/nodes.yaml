@@ -6,10 +6,8 @@
 {{- if and $tier.size (not $tier.storageClass) }}{{/* so that the scheduler finds a machine with room */}}
 {{- $_ := merge $resources (dict "requests" (dict "ephemeral-storage" $tier.size)) }}
 {{- end }}
-{{- /* With TLS, clients reach nodes by name. A new pod must not become primary while DNS has its old address. */}}
-{{- $pause := .Values.minReadySeconds | default (and .Values.tls.enabled $layout.hasRouters | ternary 35 5) }}
 {{- $annotations := empty .Values.allowEviction | ternary dict (dict "grapevine/allow-eviction" "true") }}
 {{- with include "grapevine.claimsMayDiffer" . }}{{ $_ := set $annotations "grapevine/claims-may-differ" . }}{{ end }}
 # The nodes: they hold the data, form the shards and elect a new primary when one is lost.
-{{ include "grapevine.members" (dict "root" . "component" "node" "replicas" $layout.nodes "graceSeconds" $layout.graceSeconds "resources" $resources "storage" $storage "minReadySeconds" $pause "annotations" $annotations) }}
+{{ include "grapevine.members" (dict "root" . "component" "node" "replicas" $layout.nodes "graceSeconds" $layout.graceSeconds "resources" $resources "storage" $storage "minReadySeconds" .Values.minReadySeconds "annotations" $annotations) }}
 {{- end }}

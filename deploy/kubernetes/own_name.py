@@ -1,0 +1,56 @@
+"""Gives cluster clients a node's DNS name, which outlives its pod, in place of the pod's address.
+
+A library asks the nodes that it knows for the new primary. After a rollout, all their addresses are gone,
+and each attempt takes a timeout. Their names still lead to them.
+
+But caches keep a name's former address for a while. Until that is over, clients get the pod's address, and
+the pod is not ready. So a rollout or a drain goes on only when clients can find every node by its name.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+import trio
+
+from gossip.transport import resolve
+from node.cluster.member import ClusterMember
+from node.config.config import Config
+
+log = logging.getLogger("grapevine.pod")
+
+# The TTL of CoreDNS's and kube-dns's records, and of a JVM's cache. No question shows what a client's own
+# cache holds, so only time can tell.
+CACHED_S: Final = 30.0
+POLL_INTERVAL_S: Final = 1.0
+LOOKUPS: Final = 8  # each goes to any of the DNS servers, and each of those has a cache of its own
+
+
+async def announce_name(name: str, member: ClusterMember, config: Config) -> None:
+    """Returns when the name leads clients to this pod, and the cluster has it."""
+    member.awaits_name = True
+    address = member.service.core.meta.host
+
+    if member.service.has_moved:
+        log.info("not ready for %d s: DNS caches may still have the former address of %s", CACHED_S, name)
+        await trio.sleep(CACHED_S)
+
+    while not await _leads_to(name, address):  # noqa: ASYNC110 - DNS has no event for this
+        await trio.sleep(POLL_INTERVAL_S)
+
+    config.reconfigure("cluster-announce-hostname", name)
+    member.awaits_name = False
+    log.info("clients find this node as %s", name)
+
+
+async def _leads_to(name: str, address: str) -> bool:
+    try:
+        for _ in range(LOOKUPS):
+            # The last dot leads past /etc/hosts, in which Kubernetes has put the pod's own name.
+            if address not in await resolve(f"{name}."):
+                return False
+    except OSError as error:
+        log.debug("%s: %s", name, error)
+        return False
+    return True
