@@ -146,7 +146,7 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
             options.set += [f"requirepass={password}", *_member_login(options.password_file, password, given)]
         elif options.password_file and options.password_file.exists():
             log.warning("%s is empty, so it sets no password: check its Secret", options.password_file)
-        tls = _tls_settings(options.tls_dir, options.port) if options.tls_dir else ()
+        tls = _tls_settings(options.tls_dir, options.port, options.kind) if options.tls_dir else ()
         has_names = _clients_use_names(given, options, nodes[0], has_tls=bool(tls))
         options.set = [*tls, *([f"{PREFERRED}=hostname"] if tls or has_names else []), *options.set]
         if options.encryption_key_file and options.encryption_key_file.exists():
@@ -194,9 +194,9 @@ def _nodes(text: str) -> tuple[str, int]:
     return name, int(port)
 
 
-def _tls_settings(directory: Path, port: int) -> tuple[str, ...]:
-    """The settings that switch a pod's usual port to TLS. The pod announces its name from the start,
-    because no certificate lists its address."""
+def _tls_settings(directory: Path, port: int, kind: str) -> tuple[str, ...]:
+    """The settings that switch a pod's usual port to TLS. A node announces its name from the start,
+    because no certificate lists its address. A router's name is not in DNS."""
     if not (directory / "tls.crt").exists():
         return ()
     for name in ("tls.key", "ca.crt"):
@@ -211,7 +211,7 @@ def _tls_settings(directory: Path, port: int) -> tuple[str, ...]:
         "tls-auth-clients=no",
         "tls-replication=yes",
         "tls-cluster=yes",
-        f"cluster-announce-hostname={socket.getfqdn()}",
+        *([f"cluster-announce-hostname={socket.getfqdn()}"] if kind == "node" else []),
     )
 
 

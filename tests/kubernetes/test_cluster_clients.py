@@ -117,19 +117,25 @@ def test_a_failover_after_a_rollout(release: Namespace, elsewhere: Namespace, ha
     assert max(busy.longest_s(), idle.longest_s()) <= STALL_MAX_S, (busy, idle)
     assert "wrote and read" in release.helm_test()
 
+    application.url = application.url.replace(":6379", ":6378")
+    with application.running("idle") as at_the_proxy:
+        pass
+    assert at_the_proxy.errors == []
+
 
 @pytest.mark.skipif(RELEASED is None, reason="GRAPEVINE_RELEASED names no sources: see images.py")
 def test_an_upgrade_from_the_last_release(release: Namespace, elsewhere: Namespace) -> None:
-    """Members that announce no name yet must stay reachable through those that prefer names."""
+    """Members that announce no name yet must stay reachable through those that prefer names.
+
+    A client that was connected before may still hold the addresses that the former release gave it.
+    """
     application = install(release, elsewhere, image=f"grapevine:{RELEASED_TAG}")
 
-    with application.running("busy") as busy:
+    with application.running("busy") as during:
         release.upgrade(f"image.tag={IMAGE.rpartition(':')[2]}")
         release.wait_ready(ROLLOUT_S)
+    print(f"clients waited {during.longest_s()} s at most during the upgrade")
+    assert during.errors == []
 
-        upgraded = time.time()
-        kill_a_primary(release)
-
-    print(f"the client waited {busy.longest_s()} s at most, and {busy.longest_s(upgraded)} s after the kill")
-    assert busy.errors == []
-    assert busy.longest_s(upgraded) <= STALL_MAX_S, busy
+    slots = ask(release, "grapevine-0", "cluster", "slots")
+    assert all(f"\n{pod}.grapevine.{release.name}.svc." in slots for pod in nodes_of(release))

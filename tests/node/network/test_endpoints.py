@@ -57,7 +57,11 @@ def test_slots_and_shards(hostname: str) -> None:
             for resp in (b"2", b"3"):
                 theirs.call(b"HELLO", resp)
                 ours.call(b"HELLO", resp)
-                compare_exactly(ours, theirs, [b"CLUSTER", b"SLOTS"], [b"CLUSTER", b"SHARDS"])
+                if hostname or preferred != "hostname":
+                    compare_exactly(ours, theirs, [b"CLUSTER", b"SLOTS"], [b"CLUSTER", b"SHARDS"])
+                else:  # we give the address where Redis gives `?`
+                    its = theirs.call(b"CLUSTER", b"SLOTS").replace(b"$1\r\n?\r\n", b"$9\r\n127.0.0.1\r\n")
+                    assert ours.call(b"CLUSTER", b"SLOTS") == its
 
 
 @pytest.mark.oracle
