@@ -134,7 +134,7 @@ class FilledRelease:
 
     def settle(self) -> None:
         """Waits until the cluster is healthy, well placed, and of the shape that the values state."""
-        self.space.wait_ready(within_s=300)
+        self.space.wait_ready()
         values = json.loads(self.space.helm("get", "values", "grapevine", "--all", "-o", "json"))
         shape = values["shards"], values["replicasPerShard"], values["router"]["replicaCount"]
         self.wait_out(lambda: self._difference(*shape))

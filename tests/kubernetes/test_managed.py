@@ -199,3 +199,24 @@ def test_a_manager_elsewhere_reaches_pods_through_the_api_server(
         assert snapshot["SnapshotStatus"] == "available"
     finally:
         manager.end()
+
+
+def test_a_manager_elsewhere_backs_up_nodes_that_go_by_name(namespace: Namespace, tmp_path: Path) -> None:
+    manager = LocalManager(tmp_path / "managed")
+    manager.start("--kubernetes", "--namespace", namespace.name, KUBECONFIG=str(namespace.kubeconfig))
+    try:
+        aws, group = manager.client(), {"ReplicationGroupId": "named"}
+        aws.create_replication_group(
+            **group, ReplicationGroupDescription="", CacheNodeType=TYPE, NumNodeGroups=2,
+            ReplicasPerNodeGroup=1,
+        )  # fmt: skip
+        entry = at(available(aws, "named")["ConfigurationEndpoint"])
+        assert f".named-grapevine.{namespace.name}.svc." in namespace.client(*entry, "get", "greeting")
+        assert namespace.client(*entry, "-c", "set", "greeting", "hello") == "OK\n"
+
+        aws.create_snapshot(**group, SnapshotName="monday")
+        available(aws, "named")
+        (snapshot,) = aws.describe_snapshots(SnapshotName="monday")["Snapshots"]
+        assert snapshot["SnapshotStatus"] == "available"
+    finally:
+        manager.end()
