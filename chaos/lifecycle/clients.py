@@ -144,7 +144,8 @@ class Client:
         return reply
 
     async def _request(self, region: Region, address: Address, write: Write) -> Reply:
-        database = write.items[0].database
+        item = write.items[0]
+        database = SEARCHED_DATABASE if item.name.startswith(SEARCHED_PREFIX) else item.database
         connection = self._connections.get((address, database))
         if connection is None or not connection.usable:
             connection = await region.connect(address, APP)

@@ -61,6 +61,10 @@ def _without(pairs: frozenset[Any] | None, names: Sequence[Any]) -> frozenset[An
     return frozenset(each for each in pairs or () if each[0] not in gone)
 
 
+def _in_searched_database(commands: list[Words]) -> list[Words]:
+    return [("CLIENT", "PREFIX", SEARCHED_PREFIX), *commands, ("CLIENT", "PREFIX", "")]
+
+
 class Kind(ABC):
     """Attributes:
     scope: `key`: on the shard of its slot. `shard`: written to every primary, between events. `cluster`:
@@ -483,12 +487,25 @@ class Document(MemcachedItem):
 
 
 class WholeDocument(Document):
-    """A document of a whole database. It is written and read by its stored name."""
+    """A document of a whole database. Its item has the stored name, which gives its slot."""
 
     name, count = "whole-document", 12
 
     def items(self) -> list[Item]:
         return [Item(self.name, f"{SEARCHED_PREFIX}document:{at}") for at in range(self.count)]
+
+    def write(self, rng: Random, item: Item) -> Write:
+        return replace(super().write(rng, self._as_seen(item)), items=(item,))
+
+    def reads(self, item: Item) -> list[Words]:
+        return _in_searched_database(super().reads(self._as_seen(item)))
+
+    def parse(self, item: Item, replies: list[Any], model: Model) -> State:
+        return super().parse(item, replies[1:-1], model)
+
+    @staticmethod
+    def _as_seen(item: Item) -> Item:
+        return Item(item.kind, item.name.removeprefix(SEARCHED_PREFIX))
 
 
 class Point(MemcachedItem):
@@ -610,7 +627,7 @@ class WholeIndex(Index):
         return replace(super().drop(item), recent=True)
 
     def reads(self, item: Item) -> list[Words]:
-        return [("CLIENT", "PREFIX", SEARCHED_PREFIX), *super().reads(item), ("CLIENT", "PREFIX", "")]
+        return _in_searched_database(super().reads(item))
 
     def parse(self, item: Item, replies: list[Any], model: Model) -> State:
         return super().parse(item, replies[1:-1], model)

@@ -39,7 +39,8 @@ def random_value(chance: random.Random, depth: int) -> object:
 def _number(text: str) -> list[str]:
     if not math.isfinite(float(text)) or len(text) > 1100:
         raise ValueError(text)
-    return ["number", text]
+    is_integer = text.removeprefix("-").isdigit() and text != "-0" and -(2**63) <= int(text) < 2**64
+    return ["number", text if is_integer else repr(float(text))]
 
 
 def _encoded(value: object) -> bytes:

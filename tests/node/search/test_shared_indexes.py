@@ -138,12 +138,22 @@ async def test_every_node_answers_for_all_shards_or_reports_the_missing_one(nurs
         assert f"\ngrapevine_search_{name} 1\n" in exported
 
 
+async def in_whole_databases(ours, numbers, line):
+    """The reply in each of these databases, from the node that has it."""
+    replies = []
+    for number in numbers:
+        owner = ours.addresses[home_of(number) * len(ours.addresses) // 16_384]
+        replies.append((await pipeline(owner, f"CLIENT PREFIX {{db{number}}}:", line))[-1])
+    return replies
+
+
 async def test_dd_waits_for_durability_on_other_shards_and_spares_prefix_databases(
     nursery, tmp_path, monkeypatch
 ) -> None:
     monkeypatch.setattr("node.search.node_indexes.KEYS_PER_SEARCH", 1)
     ours = await start_ours(nursery, tmp_path, 2)
-    await run(ours.address, CREATE, *WRITES, *(f"HSET {{db{number}}}:a n 1" for number in range(1, 9)))
+    await run(ours.address, CREATE, *WRITES)
+    assert await in_whole_databases(ours, range(1, 9), "HSET a n 1") == [1] * 8
     node, gate = ours.nodes[1], ours.nodes[1].engine.gate
     node.engine.effects.activate()
     gate.log(gate.written)  # as if its disk stood still
@@ -154,8 +164,7 @@ async def test_dd_waits_for_durability_on_other_shards_and_spares_prefix_databas
         gate.log(None)
         node.pump.interrupt()
     assert not any([await call(address, "DBSIZE") for address in ours.addresses])
-    left = [key[:3] for address in ours.addresses for key in await call(address, "KEYS {db*")]
-    assert left == [b"{db"] * 8
+    assert await in_whole_databases(ours, range(1, 9), "EXISTS a") == [1] * 8
 
 
 async def test_dd_waits_for_the_log_and_spares_a_database_that_was_swapped_in(nursery, tmp_path) -> None:
@@ -331,7 +340,8 @@ async def test_changes_ahead_of_the_voters_keep_their_order_with_the_others(nurs
 
 async def test_database_0_finds_no_key_of_a_whole_database_with_any_number(nursery, tmp_path) -> None:
     ours = await start_ours(nursery, tmp_path, 1, "databases=2000")
-    await run(ours.address, CREATE, *(f"HSET {{db{number}}}:a n 1" for number in (1, 1999, 2000)))
+    await run(ours.address, CREATE, "HSET {db2000}:a n 1")
+    assert await in_whole_databases(ours, (1, 1999), "HSET a n 1") == [1, 1]
     assert await call(ours.address, SEARCH) == [1, b"{db2000}:a"]
     assert (await pipeline(ours.address, "CLIENT PREFIX {db1999}:", CREATE, SEARCH))[-1] == [1, b"a"]
 
