@@ -602,7 +602,8 @@ def test_a_key_that_has_arrived_is_redirected_while_migrate_deletes_another(clus
 
 
 def test_flushdb_spares_only_the_databases_that_exist(say):
-    assert [say(line) for line in ("SELECT 15", "SET k v", "SELECT 0", "SET {db16}:k v", "FLUSHDB")] == [OK] * 5
+    lines = ("SELECT 15", "SET k v", "SELECT 0", "SET {db16}:k v", "FLUSHDB")
+    assert [say(line) for line in lines] == [OK] * len(lines)
     assert say.value("EXISTS {db16}:k") == say.value("DBSIZE") == 0
     assert [say("SELECT 15"), say.value("KEYS *")] == [OK, [b"k"]]
 
@@ -754,10 +755,15 @@ def test_a_node_gets_its_parts_in_one_piece_also_on_a_new_connection(cluster, sa
     def count_reads():
         return sum(cluster.node(port).info("stats")["total_reads_processed"] for port in cluster.ports)
 
-    client, before = connect(), count_reads()
-    lines = ["CLIENT TRACKING ON", "MULTI", *(f"SET key:{number} 1" for number in range(4_000)), "EXEC"]
-    assert client.wire.pipeline([line.encode().split() for line in lines])[-1] == b"*4000\r\n" + OK * 4_000
-    assert count_reads() - before < 55
+    assert say("CONFIG SET router-split-batches yes") == OK
+    try:
+        client, before = connect(), count_reads()
+        lines = ["CLIENT TRACKING ON", "MULTI", *(f"SET key:{number} 1" for number in range(4_000)), "EXEC"]
+        replies = client.wire.pipeline([line.encode().split() for line in lines])
+        assert replies[-1] == b"*4000\r\n" + OK * 4_000
+        assert count_reads() - before < 55
+    finally:
+        assert say("CONFIG SET router-split-batches no") == OK
 
 
 def test_a_client_that_may_no_longer_begin_to_track_goes_on(cluster, say, connect):
