@@ -8,12 +8,12 @@ A run without arguments does the jobs and the long cuts.
 
 What they need is installed below .frameworks, so the first run takes minutes. A job is a program of its own:
 it finds the server by REDIS_PORT and REDIS_MODE, and ends with 0 when all that it checked was so. With
-`--on peer` the same runs against redis-server: what fails there, too, is no fault of ours.
+`--on peer` or `--on peer-cluster` the same runs against Redis: what fails there, too, is no fault of ours.
 
 On Debian, Sidekiq needs ruby and ruby-sidekiq, and Rails ruby-activesupport and ruby-redis. PHP needs
 php-cli, php-memcached, php-redis, php-nrk-predis, php-symfony-cache and php-illuminate-{cache,redis,queue}.
 The whole applications need mediawiki, php-sqlite3, php-redis, rspamd and postgresql, whose services can stay
-off. Gitea needs micromamba, and the Java clients JDK 17.
+off. Gitea needs micromamba, the Java clients JDK 17, and StackExchange.Redis the SDK of .NET 10.
 """
 
 from __future__ import annotations
@@ -34,11 +34,12 @@ from chaos.lifecycle.machine import private
 from tests.frameworks import hiccups
 from tests.frameworks.applications.__main__ import APPLICATIONS
 from tests.frameworks.applications.search_stacks import STACKS
-from tests.frameworks.languages import INSTALLED, LANGUAGES, prepare
+from tests.frameworks.languages import INSTALLED, command, prepare
 from tests.frameworks.servers import MODES, empty, serving
 
 JOB_LIMIT_S: Final = 180
 APPLICATION_LIMIT_S: Final = 600
+REDIS_MODES: Final = {"cluster": "cluster", "peer-cluster": "cluster", "memcached-peer": "peer"}
 
 
 @dataclass(frozen=True)
@@ -47,6 +48,7 @@ class Job:
 
     One for memcached clients runs in those modes only whose names begin with that, one about TLS in `secure`.
     `lacks_cluster_client` marks a library that cannot use a cluster but through the proxy.
+    `is_keyless` marks one that only makes the calls of keyless.py, which checks the results.
     """
 
     language: str
@@ -56,6 +58,7 @@ class Job:
     secure: bool = False
     lacks_cluster_client: bool = False
     needs_namespaces: bool = False
+    is_keyless: bool = False
     is_application: bool = False  # a whole one, which starts its own server (applications/)
 
     def runs(self, mode: str) -> bool:
@@ -63,6 +66,8 @@ class Job:
             return mode == "drop-in" or (mode == "peer" and self.program not in STACKS)
         if mode == "drop-in":
             return self.runs("proxy")
+        if mode == "peer-cluster":
+            return self.runs("cluster")
         if self.secure or mode == "secure":
             return self.secure and mode == "secure"
         if self.memcached or mode.startswith("memcached"):
@@ -70,6 +75,16 @@ class Job:
         return mode in ("single", *self.modes) or (mode == "peer" and not self.needs_namespaces)
 
 
+KEYLESS: Final = {
+    "lettuce": ("java", "Keyless lettuce"),
+    "spring": ("java", "Keyless spring"),
+    "jedis": ("java", "Keyless jedis"),
+    "redisson": ("java", "Keyless redisson"),
+    "go-redis": ("go", "./job keyless"),
+    "ioredis": ("node", "keyless.js"),
+    "redis-py": ("python", "keyless.py"),
+    "stackexchange": ("dotnet", "out/keyless.dll"),
+}
 JOBS: Final = {
     "redis-py": Job("python", "redis_py.py", ("group", "cluster", "proxy")),
     "celery": Job("python", "celery_job.py", ("group", "proxy")),
@@ -117,6 +132,10 @@ JOBS: Final = {
     "memcached": Job("python", "memcached_clients.py", memcached=True),
     "django-memcached": Job("python", "django_memcached.py", memcached=True),
     "php-memcached": Job("php", "memcached.php", memcached=True),
+    **{
+        f"{name}-keyless": Job(*program, ("group", "cluster", "proxy"), is_keyless=True)
+        for name, program in KEYLESS.items()
+    },
     **{name: Job(f"app_{name}", name, is_application=True) for name in APPLICATIONS},
     **{f"{name}-app": Job(folder, name, is_application=True) for name, (folder, _) in STACKS.items()},
 }
@@ -124,8 +143,9 @@ JOBS: Final = {
 
 def run(job: Job, place: Path, mode: str, port: int) -> str:
     """How it went, in a word or two; what a job that failed had to say is shown."""
-    words = [part.replace("{}", str(place)) for part in LANGUAGES[job.language].run]
-    words.append(job.program)
+    words = command(job.language, *job.program.split())
+    if job.is_keyless:
+        words = [sys.executable, "-m", "tests.frameworks.keyless", job.language, *job.program.split()]
     if job.is_application:
         words = private(
             [sys.executable, "-m", "tests.frameworks.applications", job.program, str(place), mode]
@@ -135,7 +155,7 @@ def run(job: Job, place: Path, mode: str, port: int) -> str:
         **os.environ,
         "REDIS_PORT": str(port),
         "MEMCACHED_PORT": str(port),
-        "REDIS_MODE": {"cluster": "cluster", "memcached-peer": "peer"}.get(mode, "single"),
+        "REDIS_MODE": REDIS_MODES.get(mode, "single"),
         "REDIS_FULL": "yes" if is_full else "no",  # ballast counts in DBSIZE
         "REDIS_PROXY": "yes" if mode in ("proxy", "spread", "drop-in") else "no",
         "REDIS_SPREAD": "yes" if mode in ("proxy", "spread") else "no",  # of database 0 at a proxy
@@ -147,7 +167,7 @@ def run(job: Job, place: Path, mode: str, port: int) -> str:
         try:
             status = subprocess.run(
                 words,
-                cwd=INSTALLED.parent if job.is_application else place,
+                cwd=INSTALLED.parent if job.is_application or job.is_keyless else place,
                 env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=said,
@@ -176,7 +196,7 @@ def run_jobs(arguments: Sequence[str]) -> int:
     unknown = set(options.names) - set(JOBS)
     if unknown:
         parser.error(f"no such job: {', '.join(sorted(unknown))}")
-    modes = options.on or MODES[:-2]
+    modes = options.on or [mode for mode in MODES if "peer" not in mode]
     jobs = {name: job for name, job in JOBS.items() if not options.names or name in options.names}
     places = {name: prepare(name) for name in dict.fromkeys(job.language for job in jobs.values())}
     results = {name: dict.fromkeys(modes, "-") for name in jobs}

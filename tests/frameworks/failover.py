@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from deploy.local.processes import send_signal
 from tests.cluster.group import Group, running_group
-from tests.frameworks.languages import LANGUAGES, prepare
+from tests.frameworks.languages import command, prepare
 
 CLIENTS: Final = {
     "redis-py": ("python", "steady.py", "plain"),
@@ -39,8 +39,6 @@ BEFORE_S: Final = 1.0
 
 def measure(client: str, fault: str, place: Path, group: Group, seconds: float) -> dict[str, Any]:
     """One client, one fault."""
-    language, program, kind = CLIENTS[client]
-    words = [part.replace("{}", str(place)) for part in LANGUAGES[language].run]
     environment = {
         **os.environ,
         "REDIS_PORT": str(group.primary),
@@ -48,7 +46,7 @@ def measure(client: str, fault: str, place: Path, group: Group, seconds: float) 
         "SECONDS": str(seconds),
     }
     with subprocess.Popen(
-        [*words, program, kind], cwd=place, env=environment, stdout=subprocess.PIPE, text=True
+        command(*CLIENTS[client]), cwd=place, env=environment, stdout=subprocess.PIPE, text=True
     ) as running:
         assert running.stdout is not None
         assert running.stdout.readline() == "ready\n"

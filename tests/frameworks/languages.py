@@ -62,6 +62,7 @@ LANGUAGES: Final = {
     "hiccups_go": GO,
     "hiccups_java": JAVA,
     "hiccups_php": PHP_REDIS,
+    "dotnet": Language("dotnet", (("dotnet", "build", "--disable-build-servers", "-o", "out"),), ("dotnet",)),
     "rust": Language("cargo", (("cargo", "build", "--quiet"),), ()),
     "ruby": Language("ruby", (("ruby", "-e", "gem 'sidekiq'"),), ("ruby",)),
     "php": Language("php", (("php", "-r", "exit(extension_loaded('memcached') ? 0 : 1);"),), ("php",)),
@@ -92,6 +93,11 @@ LANGUAGES: Final = {
     "app_synapse": replace(PYTHON, needs="pg_ctlcluster"),
     "app_ray": PYTHON,
 }
+
+
+def command(name: str, *words: str) -> list[str]:
+    """The command line of a language's program, to be run in the copy of its folder."""
+    return [*(part.replace("{}", str(INSTALLED / name)) for part in LANGUAGES[name].run), *words]
 
 
 def prepare(name: str) -> Path | None:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.cluster.shard_events import copies_of, frozen, hand_over, move_slot
-from tests.frameworks.languages import LANGUAGES, prepare
+from tests.frameworks.languages import command, prepare
 from tests.support.waiting import wait_until
 
 
@@ -72,7 +72,7 @@ def main() -> int:
         for mode, beside in (("single", "b"), ("cluster", "c")):
             cluster.node(cluster.proxy_port).flushall()
             with subprocess.Popen(
-                [*LANGUAGES["java"].run, "RedissonLocks"],
+                command("java", "RedissonLocks"),
                 cwd=place,
                 env={**os.environ, "REDIS_PORT": str(cluster.proxy_port), "REDIS_MODE": mode},
                 stdin=subprocess.PIPE,

@@ -1,8 +1,8 @@
-"""What the jobs run against.
+"""What the jobs run against. Each gets the address that users are told, so a router's if there is one.
 
 single     a stand-alone node
 group      a primary and its replica without cluster mode, behind the router's port that leads to the primary
-cluster    3 shards with a replica each, in two zones and with two databases
+cluster    3 shards with a replica each, in two zones and with two databases, at the port for cluster clients
 proxy      the same behind a router that passes requests on, as one server
 spread     the same, but the job's database is spread over the shards
 full-cluster, full-proxy, full-spread  those three at maxmemory, with ballast that is evicted while a job runs
@@ -11,6 +11,7 @@ memcached  a stand-alone node, at its port for memcached clients
 memcached-cluster  two cores for one cache, as grapevine up --engine memcached --threads 2 starts them
 secure     3 shards that speak TLS and ask for a password: SSL_CERT_FILE, REDISCLI_AUTH
 peer       redis-server
+peer-cluster  Redis Cluster: 3 shards with a replica each
 memcached-peer  memcached
 """
 
@@ -23,10 +24,14 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
+import trio
 from redis import Redis
 from redis.cluster import RedisCluster
 
+from chaos.peers import PeerOptions, form_peers
+from chaos.scenarios.watch import Timeouts, wait_whole
 from client.ports import free_ports
+from client.topology import Address
 from deploy.local.record import existing_record
 from tests.cluster.group import running_group
 from tests.cluster.local import launched, running_cluster, threaded_cache
@@ -36,7 +41,7 @@ from tests.support.oracle import NodeServer, RedisServer
 MODES: Final = (
     *("single", "group", "cluster", "proxy", "spread", "drop-in", "memcached", "memcached-cluster", "secure"),
     *("full-cluster", "full-proxy", "full-spread"),
-    *("peer", "memcached-peer"),
+    *("peer", "peer-cluster", "memcached-peer"),
 )
 
 
@@ -70,10 +75,20 @@ def _secure(directory: Path) -> Iterator[int]:
         os.environ["SSL_CERT_FILE"] = str(directory / "tls" / "ca.crt")
         os.environ["REDISCLI_AUTH"] = (directory / "password").read_text().strip()
         try:
-            yield port
+            yield port + 3
         finally:
             os.environ.pop("SSL_CERT_FILE", None)
             os.environ.pop("REDISCLI_AUTH", None)
+
+
+@contextmanager
+def _peer_cluster() -> Iterator[int]:
+    with ExitStack() as stack:
+        options = ("--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0")
+        addresses = [Address("127.0.0.1", stack.enter_context(RedisServer(*options)).port) for _ in range(6)]
+        trio.run(form_peers, addresses, PeerOptions())
+        trio.run(wait_whole, addresses, Timeouts(whole_ms=30_000, restart_ms=30_000))
+        yield addresses[0].port
 
 
 @contextmanager
@@ -89,6 +104,8 @@ def serving(mode: str) -> Iterator[int]:
             yield stack.enter_context(real_memcached()).port
         elif mode == "peer":
             yield stack.enter_context(RedisServer()).port
+        elif mode == "peer-cluster":
+            yield stack.enter_context(_peer_cluster())
         else:
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="grapevine-frameworks-")))
             if mode == "secure":
@@ -107,6 +124,6 @@ def serving(mode: str) -> Iterator[int]:
                 cluster = running_cluster(
                     directory, settings=("cluster-databases=2", *full), zones=("a", "b"), secured=False
                 )
-                yield stack.enter_context(cluster).port
+                yield stack.enter_context(cluster).router_port
             else:
                 yield stack.enter_context(running_group(directory, replicas=1)).primary

@@ -147,6 +147,10 @@ func exclude(client redis.UniversalClient) {
 
 func main() {
 	defer cancel()
+	if len(os.Args) > 1 {
+		keyless()
+		return
+	}
 	for _, protocol := range []int{2, 3} {
 		client := connect(protocol)
 		use(client)

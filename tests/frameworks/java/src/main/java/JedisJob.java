@@ -15,11 +15,15 @@ import redis.clients.jedis.params.SetParams;
 
 /** Jedis: pipelines, transactions, scripts, functions, channels, blocking calls. */
 public final class JedisJob {
-    public static void main(String[] arguments) throws Exception {
+    static UnifiedJedis connect() {
         HostAndPort server = new HostAndPort("127.0.0.1", Check.PORT);
-        try (UnifiedJedis client = Check.CLUSTER
+        return Check.CLUSTER
                 ? RedisClusterClient.builder().nodes(Set.of(server)).build()
-                : RedisClient.builder().hostAndPort(server).build()) {
+                : RedisClient.builder().hostAndPort(server).build();
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        try (UnifiedJedis client = connect()) {
             Check.same("OK", client.set("{j}a", "1", SetParams.setParams().ex(60).nx()));
             Check.same(null, client.set("{j}a", "2", SetParams.setParams().nx()));
             try (var pipeline = client.pipelined()) {

@@ -16,13 +16,17 @@ import org.redisson.config.Config;
 
 /** Redisson: what it builds of scripts and channels, from locks to delayed queues. */
 public final class RedissonJob {
-    public static void main(String[] arguments) throws Exception {
+    static Config config() {
         var config = new Config();
         String server = "redis://127.0.0.1:" + Check.PORT;
         if (Check.CLUSTER) config.useClusterServers().addNodeAddress(server);
         else config.useSingleServer().setAddress(server);
-        RedissonClient client = Redisson.create(config);
-        RedissonClient other = Redisson.create(config);
+        return config;
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        RedissonClient client = Redisson.create(config());
+        RedissonClient other = Redisson.create(config());
         try {
             for (String kind : List.of("plain", "fair", "writes")) exclude(kind, client, other);
 

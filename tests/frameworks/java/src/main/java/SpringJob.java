@@ -1,5 +1,6 @@
 import java.time.Duration;
 import java.util.List;
+import java.util.Queue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.springframework.data.redis.cache.RedisCacheManager;
@@ -11,14 +12,29 @@ import org.springframework.data.redis.core.StringRedisTemplate;
 import org.springframework.data.redis.core.script.RedisScript;
 import org.springframework.data.redis.listener.PatternTopic;
 import org.springframework.data.redis.listener.RedisMessageListenerContainer;
+import org.springframework.data.redis.listener.Topic;
 
 /** Spring Data Redis: the cache manager, the template, scripts and a listener container. */
 public final class SpringJob {
-    public static void main(String[] arguments) throws Exception {
+    static LettuceConnectionFactory connect() {
         var factory = Check.CLUSTER
                 ? new LettuceConnectionFactory(new RedisClusterConfiguration(List.of("127.0.0.1:" + Check.PORT)))
                 : new LettuceConnectionFactory(new RedisStandaloneConfiguration("127.0.0.1", Check.PORT));
         factory.afterPropertiesSet();
+        return factory;
+    }
+
+    static RedisMessageListenerContainer listen(LettuceConnectionFactory factory, Topic topic, Queue<String> heard) {
+        var container = new RedisMessageListenerContainer();
+        container.setConnectionFactory(factory);
+        container.addMessageListener((message, pattern) -> heard.add(new String(message.getBody())), topic);
+        container.afterPropertiesSet();
+        container.start();
+        return container;
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        var factory = connect();
         var pages = RedisCacheManager.create(factory).getCache("pages");
         Check.same("first", pages.get("home", () -> "first"));
         Check.soon("the cached page", () -> pages.get("home") != null);
@@ -35,11 +51,7 @@ public final class SpringJob {
         Check.same(true, template.opsForValue().setIfAbsent("lock", "mine", Duration.ofMinutes(1)));
 
         var heard = new LinkedBlockingQueue<String>();
-        var container = new RedisMessageListenerContainer();
-        container.setConnectionFactory(factory);
-        container.addMessageListener((message, pattern) -> heard.add(new String(message.getBody())), new PatternTopic("new*"));
-        container.afterPropertiesSet();
-        container.start();
+        var container = listen(factory, new PatternTopic("new*"), heard);
         template.convertAndSend("news", "rain");
         Check.same("rain", heard.poll(20, TimeUnit.SECONDS));
         container.destroy();
