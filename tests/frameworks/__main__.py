@@ -59,11 +59,12 @@ class Job:
     lacks_cluster_client: bool = False
     needs_namespaces: bool = False
     is_keyless: bool = False
-    is_application: bool = False  # a whole one, which starts its own server (applications/)
+    is_application: bool = False  # a whole one, which starts its own server (applications/) in `modes` only
+    more_languages: tuple[str, ...] = ()
 
     def runs(self, mode: str) -> bool:
         if self.is_application:
-            return mode == "drop-in" or (mode == "peer" and self.program not in STACKS)
+            return mode in self.modes
         if mode == "drop-in":
             return self.runs("proxy")
         if mode == "peer-cluster":
@@ -136,8 +137,18 @@ JOBS: Final = {
         f"{name}-keyless": Job(*program, ("group", "cluster", "proxy"), is_keyless=True)
         for name, program in KEYLESS.items()
     },
-    **{name: Job(f"app_{name}", name, is_application=True) for name in APPLICATIONS},
-    **{f"{name}-app": Job(folder, name, is_application=True) for name, (folder, _) in STACKS.items()},
+    **{
+        f"workers-{fault}": Job(
+            "python", fault, ("drop-in", "peer"), is_application=True, more_languages=("node", "ruby")
+        )
+        for fault in ("stall", "kill")
+    },
+    "spring-app": Job("java", "spring", ("cluster",), is_application=True),
+    **{name: Job(f"app_{name}", name, ("drop-in", "peer"), is_application=True) for name in APPLICATIONS},
+    **{
+        f"{name}-app": Job(folder, name, ("drop-in",), is_application=True)
+        for name, (folder, _) in STACKS.items()
+    },
 }
 
 
@@ -198,7 +209,8 @@ def run_jobs(arguments: Sequence[str]) -> int:
         parser.error(f"no such job: {', '.join(sorted(unknown))}")
     modes = options.on or [mode for mode in MODES if "peer" not in mode]
     jobs = {name: job for name, job in JOBS.items() if not options.names or name in options.names}
-    places = {name: prepare(name) for name in dict.fromkeys(job.language for job in jobs.values())}
+    languages = (name for job in jobs.values() for name in (job.language, *job.more_languages))
+    places = {name: prepare(name) for name in dict.fromkeys(languages)}
     results = {name: dict.fromkeys(modes, "-") for name in jobs}
     for mode in modes:
         kind = mode.removeprefix("full-")
@@ -206,7 +218,7 @@ def run_jobs(arguments: Sequence[str]) -> int:
         with serving(mode) if needs_server else nullcontext(0) as port:
             for name, job in jobs.items():
                 place = places[job.language]
-                if place is None:
+                if place is None or not all(places[each] for each in job.more_languages):
                     results[name][mode] = "missing"
                 elif kind == "cluster" and job.lacks_cluster_client:
                     results[name][mode] = "no client"

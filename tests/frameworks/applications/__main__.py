@@ -1,7 +1,8 @@
 """Takes one application through a kill, a restart and a scale, and counts the work that it has done.
 
-    python -m tests.frameworks.applications NAME INSTALLED drop-in|peer
+    python -m tests.frameworks.applications NAME INSTALLED MODE
 
+The names `stall` and `kill` run outage.py instead, and `spring` runs spring.py.
 It uses the usual ports, so `make frameworks` runs it in namespaces of its own, with only loopback.
 """
 
@@ -21,6 +22,7 @@ from typing import Final
 from redis import Redis
 
 from chaos.launching import grapevine
+from tests.frameworks.applications import outage, spring
 from tests.frameworks.applications.application import Application, Disconnected
 from tests.frameworks.applications.gitea import Gitea
 from tests.frameworks.applications.mediawiki import MediaWiki
@@ -125,15 +127,24 @@ def _restart(cluster: tuple[str, str]) -> None:
     grapevine(["restart", *cluster])
 
 
+def _tell(name: str, installed: Path, home: Path, mode: str) -> None:
+    if name in ("stall", "kill"):
+        outage.story(name, home, mode)
+    elif name == "spring":
+        spring.story(home)
+    else:
+        make = partial(SearchStack, STACKS[name][1]) if name in STACKS else APPLICATIONS[name]
+        application = make(installed, home)
+        story = on_peer if mode == "peer" else on_drop_in
+        story(application, User(application))
+
+
 def main(name: str, installed: str, mode: str) -> None:
     if os.getppid() != 1:
-        raise SystemExit(f"this needs namespaces of its own: run make frameworks ARGS={name}")
+        raise SystemExit("this needs namespaces of its own: run it by make frameworks")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home:
-        make = partial(SearchStack, STACKS[name][1]) if name in STACKS else APPLICATIONS[name]
-        application = make(Path(installed), Path(home))
-        story = on_peer if mode == "peer" else on_drop_in
         try:
-            story(application, User(application))
+            _tell(name, Path(installed), Path(home), mode)
         except BaseException:
             for log in Path(home).glob("*.log"):
                 print(f"--- {log.name}\n{log.read_text(errors='replace')[-1500:]}", flush=True)

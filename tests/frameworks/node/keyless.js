@@ -10,7 +10,7 @@ const everywhere = (call) => Promise.all((clustered ? client.nodes("master") : [
 function listen(verb, event, name) {
   listener?.disconnect();
   const isSharded = clustered && verb === "ssubscribe";
-  listener = isSharded ? new Cluster([{ host: "127.0.0.1", port }], { shardedSubscribers: true }) : ioredis();
+  listener = isSharded ? new Cluster([{ host: "127.0.0.1", port }], { shardedSubscribers: true }) : ioredis({ db: 0 });
   heard = on(listener, event);
   return listener[verb](name);
 }
@@ -18,7 +18,7 @@ function listen(verb, event, name) {
 const calls = {
   async connect() {
     client?.disconnect();
-    client = ioredis();
+    client = ioredis({ db: 0 });
     await once(client, "ready");
   },
   subscribe: (name) => listen("subscribe", "message", name),

@@ -6,6 +6,7 @@ import java.util.concurrent.TimeUnit;
 /** The library that the argument names, for keyless.py. */
 public abstract class Keyless {
     static final Object LACKING = new Object();
+    private static Keyless current;
     final LinkedBlockingQueue<String> heard = new LinkedBlockingQueue<>();
 
     abstract Object call(String verb, String first, String second) throws Exception;
@@ -32,21 +33,17 @@ public abstract class Keyless {
         };
     }
 
-    public static void main(String[] arguments) throws Exception {
+    interface Calls {
+        Object call(String verb, String first, String second) throws Exception;
+    }
+
+    /** Makes the call of each line, and answers with a line. */
+    static void answer(Calls calls) throws Exception {
         var lines = new BufferedReader(new InputStreamReader(System.in));
-        Keyless client = null;
         for (String line; (line = lines.readLine()) != null; ) {
             String[] words = (line + "  ").split(" ", -1);
             try {
-                Object result = "";
-                switch (words[0]) {
-                    case "connect" -> {
-                        if (client != null) client.close();
-                        client = connect(arguments[0]);
-                    }
-                    case "hear" -> result = client.heard.poll(5, TimeUnit.SECONDS);
-                    default -> result = client.call(words[0], words[1], words[2]);
-                }
+                Object result = calls.call(words[0], words[1], words[2]);
                 System.out.println(result == LACKING ? "?" : "+" + result);
             } catch (Exception error) {
                 Throwable cause = error;
@@ -54,5 +51,16 @@ public abstract class Keyless {
                 System.out.println("-" + cause.toString().replace('\n', ' '));
             }
         }
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        answer((verb, first, second) -> switch (verb) {
+            case "connect" -> done(() -> {
+                if (current != null) current.close();
+                current = connect(arguments[0]);
+            });
+            case "hear" -> current.heard.poll(5, TimeUnit.SECONDS);
+            default -> current.call(verb, first, second);
+        });
     }
 }
