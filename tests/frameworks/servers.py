@@ -4,7 +4,7 @@ single     a stand-alone node
 group      a primary and its replica without cluster mode, behind the router's port that leads to the primary
 cluster    3 shards with a replica each, in two zones and with two databases, at the port for cluster clients
 proxy      the same behind a router that passes requests on, as one server
-spread     the same, but the job's database is spread over the shards
+spread     the same, but the job's database is spread over the shards, with router-split-batches
 full-cluster, full-proxy, full-spread  those three at maxmemory, with ballast that is evicted while a job runs
 drop-in    grapevine up --drop-in
 memcached  a stand-alone node, at its port for memcached clients
@@ -28,6 +28,7 @@ import trio
 from redis import Redis
 from redis.cluster import RedisCluster
 
+from chaos.launching import grapevine
 from chaos.peers import PeerOptions, form_peers
 from chaos.scenarios.watch import Timeouts, wait_whole
 from client.ports import free_ports
@@ -118,7 +119,7 @@ def serving(mode: str) -> Iterator[int]:
             elif mode in ("proxy", "spread"):
                 cluster = stack.enter_context(running_cluster(directory, settings=full, secured=False))
                 if mode == "spread":
-                    cluster.node(cluster.proxy_port).config_set("spread-databases", "0 1")
+                    grapevine(["database", "spread", "1", "--split-batches", "--dir", str(directory)])
                 yield cluster.proxy_port
             elif mode == "cluster":
                 cluster = running_cluster(
