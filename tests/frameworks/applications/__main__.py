@@ -22,6 +22,7 @@ from typing import Final
 from redis import Redis
 
 from chaos.launching import grapevine
+from deploy.local.processes import identify
 from tests.frameworks.applications import outage, spring
 from tests.frameworks.applications.application import Application, Disconnected
 from tests.frameworks.applications.gitea import Gitea
@@ -113,12 +114,16 @@ def on_peer(application: Application, user: User) -> None:
 
 
 def _kill_primary() -> None:
-    """Lets the replica catch up first, because replication is asynchronous."""
+    """Lets the replica catch up first, because replication is asynchronous.
+
+    Returns when the process is gone. A write that still reached it would close its client's connection.
+    """
     with Redis(port=7000) as primary, Redis(port=7001) as replica:
         info = primary.info()
         assert info["role"] == "master"
         wait_until(lambda: replica.info()["slave_repl_offset"] >= info["master_repl_offset"])
     os.kill(info["process_id"], signal.SIGKILL)
+    wait_until(lambda: identify(info["process_id"]) is None, "the primary's end")
 
 
 def _restart(cluster: tuple[str, str]) -> None:
