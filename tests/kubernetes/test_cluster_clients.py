@@ -19,9 +19,9 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 
-# redis-py reloads the slots once a second at most, and pauses for up to another between two attempts. So any
-# failover can take it just over 2 s. One attempt at a former address takes 5 s.
-STALL_MAX_S = 3
+# redis-py's timeout, which one attempt at a former address takes. A shorter wait shows that there was none.
+# Any failover takes that library 1 to 2 s, and longer on a busy machine.
+TIMEOUT_S = 5
 ROLLOUT_S = 600
 
 
@@ -114,7 +114,7 @@ def test_a_failover_after_a_rollout(release: Namespace, elsewhere: Namespace, ha
     print(f"the rollout took {rolled - began:.0f} s; busy clients waited {busy.longest_s()} s at most")
     print(f"after the kill, they waited {busy.longest_s(rolled)} s, and idle ones {idle.longest_s()} s")
     assert busy.errors == idle.errors == []
-    assert max(busy.longest_s(), idle.longest_s()) <= STALL_MAX_S, (busy, idle)
+    assert max(busy.longest_s(), idle.longest_s()) < TIMEOUT_S, (busy, idle)
     assert "wrote and read" in release.helm_test()
 
     application.url = application.url.replace(":6379", ":6378")
