@@ -2,7 +2,7 @@
 
 A command's row says whether the command alone gives the same reply and data again: a read does, and so does
 a plain SET. That is not enough for a pipeline or a transaction, because the later commands may have run too:
-in a second `GET k`, `SET k 1`, the read would see the write.
+in a second `GET k`, `SET k 1`, the read would see the write. It would not if a SET of k runs again before it.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ class Footprint(NamedTuple):
     is_repeatable: bool
     reads: frozenset[bytes] = frozenset()
     changes: frozenset[bytes] = frozenset()
+    resets: frozenset[bytes] = frozenset()  # nothing is left of their former state
     is_global: bool = False
 
     @property
@@ -61,10 +62,12 @@ def footprint_of(words: Words) -> Footprint:
         return Footprint(is_repeatable=False)
 
     keys = [(words[at], access.split()) for at, access in spec.keys_of(words) if access != "not_key"]
+    keeps_expiry = any(word.upper() == b"KEEPTTL" for word in words[-2:])
     return Footprint(
         spec.may_retry(words),
         reads=frozenset(key for key, access in keys if "RO" in access),
         changes=frozenset(key for key, access in keys if "RO" not in access),
+        resets=frozenset(key for key, access in keys if "OW" in access and not keeps_expiry),
         is_global=not keys and "keyspace" in spec.categories,
     )
 
@@ -78,7 +81,7 @@ def _of_memcached(words: Words) -> Footprint:
 
     if verb in MEMCACHED_READS and is_plain and ord("T") not in letters:
         return Footprint(is_repeatable=True, reads=keys)
-    return Footprint(is_plain and verb in MEMCACHED_OVERWRITES | MEMCACHED_KEYLESS, changes=keys)
+    return Footprint(is_plain and verb in MEMCACHED_OVERWRITES | MEMCACHED_KEYLESS, changes=keys, resets=keys)
 
 
 def unrepeatable(footprints: Sequence[Footprint], settled: Sequence[int] = ()) -> set[int]:
@@ -87,14 +90,26 @@ def unrepeatable(footprints: Sequence[Footprint], settled: Sequence[int] = ()) -
     Args:
         settled: the indexes of commands that will not run again in any case.
     """
-    found = set(settled)
+    found = {*settled, *(at for at, each in enumerate(footprints) if not each.is_repeatable)}
+    while (more := _with_dependents(footprints, found)) != found:
+        found = more
+    return found
+
+
+def _with_dependents(footprints: Sequence[Footprint], known: set[int]) -> set[int]:
+    """Adds the commands whose second run would see a later change, or undo one that is not repeated."""
+    exposed = []  # for each command: the keys that it reads, and that no second run before it resets
+    reset: set[bytes] = set()
+    for at, each in enumerate(footprints):
+        exposed.append(each.reads - reset)
+        if at not in known:
+            reset |= each.resets
+
+    found = set(known)
     changed: set[bytes] = set()  # by the later commands
     kept: set[bytes] = set()  # by those of them that do not run again
-    for at in reversed(range(len(footprints))):
-        each = footprints[at]
-        sees_later_change = not each.reads.isdisjoint(changed)
-        undoes_later_change = not each.changes.isdisjoint(kept)
-        if not each.is_repeatable or sees_later_change or undoes_later_change:
+    for at, each in reversed(list(enumerate(footprints))):
+        if not exposed[at].isdisjoint(changed) or not each.changes.isdisjoint(kept):
             found.add(at)
 
         changed |= each.changes

@@ -156,8 +156,11 @@ def test_a_command_on_a_whole_database_is_repeatable_alone(line, repeatable):
         ("SET a 1; SET b 1; INCR a", (), {0, 2}),  # a second SET would undo the INCR
         ("SET a 1; SET a 2; SET b 1", (1,), {0, 1}),
         ("SET a 1; GET a; SET a 2; GET a", (2,), {0, 1, 2}),
+        ("GET a; SET a 1; GET a; SET a 2", (), {0}),
+        ("SET a 1 KEEPTTL; TTL a; SET a 2", (), {1}),
+        ("MSET a 1 b 1; GET a; SET a 2; INCR b", (), {0, 1, 3}),
         ("SET b 1; SUNIONSTORE b a; INCR a", (), {0, 1, 2}),
-        ("SET a 1; GET a; SET a 2", (), {1}),
+        ("SET a 1; GET a; SET a 2", (), set()),
     ],
 )
 def test_what_precedes_a_command_that_is_not_repeated_may_not_undo_it(line, settled, expected):
