@@ -3,18 +3,21 @@
 Slots move while the primaries answer, and the router's map may be old. So each primary names its slots before
 and after the command (HELLO ROUTER SLOTS). The router asks again until they cover each slot once.
 
-While a slot moves key by key, its owner does not have all its keys. A round then counts only if no key has
-moved between the round before it and the round after it.
+A second flush would delete what others have written since the first. So a flush is sent only when the slots
+are settled, and again only if a move has met it.
+
+While a slot moves key by key, its owner does not have all its keys. A reply then counts only if no key has
+moved between a look at all primaries before it and one after it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import lru_cache
+from functools import lru_cache, reduce
+from operator import or_
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
-from gossip.slots import SLOT_COUNT
 from node.commands import find_command
 from router.proxy.attempts import Attempts
 from router.proxy.fan_out import Join, first_error
@@ -26,7 +29,12 @@ if TYPE_CHECKING:
     from router.proxy.retries import Retries
 
 ASK_SLOTS: Final = encode_command("HELLO", "ROUTER", "SLOTS")
-MOVING: Final = b"-TRYAGAIN slots are moving\r\n"
+CANNOT_TELL: Final = b"-ERR syntax error"  # the reply of a node of 0.12
+STILL_MOVING: Final = (
+    b"-TRYAGAIN slots have been moving for %d ms, so the command could miss keys.%b"
+    b" If a move was interrupted, run: redis-cli --cluster fix\r\n"
+)
+PARTLY_FLUSHED: Final = b" It may have deleted some."
 UNSETTLED: Final = b"_\r\n"
 
 Holdings = tuple[bytes, ...]  # the encoded replies of all primaries to ASK_SLOTS
@@ -38,24 +46,31 @@ def uses_all_keys(words: Sequence[bytes]) -> bool:
     return spec is not None and "keyspace" in spec.categories
 
 
-async def ask(retries: Retries, links: NodeConnections, request: bytes, join: Join) -> bytes:
-    """The joined replies of all primaries. The request may run several times. Raises Broken."""
+async def ask(
+    retries: Retries, links: NodeConnections, request: bytes, join: Join, *, is_flush: bool
+) -> bytes:
+    """The joined replies of all primaries. Raises Broken."""
     attempts = Attempts(links, retries.timeout_ms())
-    rounds: list[tuple[Holdings, list[bytes]]] = []  # the last ones, while they have the same holdings
+    looks_first = is_flush
+    has_run = False
     while links.routes.shard_slots:
-        holdings, replies = await _ask_once(retries, links, request)
-        if error := first_error(replies):
+        before = await _ask_holdings(retries, links) if looks_first else ()
+        if error := first_error([each for each in before if not each.startswith(CANNOT_TELL)]):
             return error
 
-        is_covered = _cover_each_slot_once(holdings)
-        if is_covered and not _move_by_key(holdings):
-            return join(replies)
+        if not before or _are_settled(before, links.routes.ranges):
+            holdings, replies = await _ask_once(retries, links, request)
+            has_run = True
+            if error := first_error(replies):
+                return error
+            if _are_settled(holdings, links.routes.ranges) and (
+                not _move_by_key(holdings) or before == holdings == await _ask_holdings(retries, links)
+            ):
+                return join(replies)
 
-        rounds = [*(each for each in rounds if is_covered and each[0] == holdings), (holdings, replies)]
-        if len(rounds) == 3:
-            return join(rounds[1][1])
-        if not await attempts.again(MOVING, at_once=is_covered):
-            break
+        looks_first = True
+        if not await attempts.again():
+            return STILL_MOVING % (attempts.passed_ms, PARTLY_FLUSHED if is_flush and has_run else b"")
     return attempts.timed_out(0)
 
 
@@ -66,9 +81,14 @@ async def confirm(retries: Retries, links: NodeConnections, first: FirstReply) -
         Broken: another shard has got slots meanwhile, so the command may have missed keys.
     """
     holdings = (await retries.ask(links, first.slot, ASK_SLOTS),)
-    if not _cover_each_slot_once(holdings):
+    if not _are_settled(holdings, links.routes.ranges):
         raise Broken
     return first.reply
+
+
+async def _ask_holdings(retries: Retries, links: NodeConnections) -> Holdings:
+    requests = [(slot, ASK_SLOTS) for slot in links.routes.shard_slots]
+    return tuple(sorted(await retries.ask_each(links, requests, shards_of=links.routes)))
 
 
 async def _ask_once(retries: Retries, links: NodeConnections, request: bytes) -> tuple[Holdings, list[bytes]]:
@@ -86,19 +106,21 @@ async def _ask_once(retries: Retries, links: NodeConnections, request: bytes) ->
 
 
 @lru_cache(maxsize=1)
-def _cover_each_slot_once(holdings: Holdings) -> bool:
-    if any(each.startswith(b"-ERR syntax error") for each in holdings):  # a node of 0.12 cannot tell
+def _are_settled(holdings: Holdings, assigned: tuple[tuple[int, int, int], ...]) -> bool:
+    """Whether they cover each assigned slot, and none twice."""
+    if any(each.startswith(CANNOT_TELL) for each in holdings):
         return True
     if not all(each.startswith(b"*") for each in holdings):
         return False
 
     bounds = [int(line[1:]) for each in holdings for line in each.split()[2:]]
-    next_slot = 0
-    for first, last in sorted(zip(bounds[::2], bounds[1::2], strict=True)):
-        if first != next_slot:
-            return False
-        next_slot = last + 1
-    return next_slot == SLOT_COUNT
+    held = list(map(_as_bits, bounds[::2], bounds[1::2]))
+    covered = reduce(or_, held, 0)
+    return sum(held) == covered and not any(_as_bits(first, last) & ~covered for first, last, _ in assigned)
+
+
+def _as_bits(first_slot: int, last_slot: int) -> int:
+    return (2 << last_slot) - (1 << first_slot)
 
 
 def _move_by_key(holdings: Holdings) -> bool:

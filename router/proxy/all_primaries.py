@@ -222,7 +222,8 @@ class AllPrimaries:
         request = encode_command(*words)
         join = fan_out.join_of(words)
         if join is not None and uses_all_keys(words):
-            return await all_keys.ask(self._retries, links, request, join)
+            is_flush = words[0].lower() in (b"flushall", b"flushdb")
+            return await all_keys.ask(self._retries, links, request, join, is_flush=is_flush)
         if join is None and first:
             return first.reply
         if join is None and links.routes.slots:

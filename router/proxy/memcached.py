@@ -14,7 +14,7 @@ from node.context import process_of
 from node.engine.proxy.memcached_client import MemcachedClient
 from node.memcached.endpoint import ConfigurationEndpoint
 from node.memcached.listener import configured_memcached
-from router.proxy import fan_out
+from router.proxy import all_keys, fan_out
 
 if TYPE_CHECKING:
     from node.acl.users import Users
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from router.proxy.fan_out import Join
     from router.proxy.node_connections import NodeConnections
     from router.proxy.proxy import Proxy
+    from router.proxy.retries import Retries
 
 AskAll = Callable[["NodeConnections", bytes, "Join"], Awaitable[bytes]]
 
@@ -55,13 +56,12 @@ class MemcachedProxyPort:
 class WholeCluster:
     """Answers the memcached commands that concern the whole cluster."""
 
-    def __init__(self, config: Config, ask_all: AskAll, ask_about_keys: AskAll) -> None:
+    def __init__(self, config: Config, ask_all: AskAll, retries: Retries) -> None:
         """
         Args:
             ask_all: sends a request to all primaries, and joins their replies.
-            ask_about_keys: the same, for a request that must meet each key once (all_keys.py).
         """
-        self._ask_about_keys = ask_about_keys
+        self._retries = retries
         self._endpoint = ConfigurationEndpoint(config)
         self._ask_all = ask_all
 
@@ -86,11 +86,14 @@ class WholeCluster:
             limited = words[1] == b"cachedump" and len(words) > 3 and words[3].isdigit()
             join = partial(_concatenated, int(words[3][-10:]) if limited else 0)
 
-        uses_all_keys = words[0] == b"flush_all" or words[1:2] in ([b"cachedump"], [b"metadump"])
+        is_flush = words[0] == b"flush_all"
         try:
-            reply = await (self._ask_about_keys if uses_all_keys else self._ask_all)(links, request, join)
+            if is_flush or words[1:2] in ([b"cachedump"], [b"metadump"]):
+                reply = await all_keys.ask(self._retries, links, request, join, is_flush=is_flush)
+            else:
+                reply = await self._ask_all(links, request, join)
         finally:  # also if the client has left, as after `noreply`
-            if words[0] == b"flush_all" and links.pool.hot is not None:
+            if is_flush and links.pool.hot is not None:
                 links.pool.hot.forget()
         return reply if reply.startswith(b"-") else _inside(reply)
 

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from redis import ResponseError
 
-from gossip.slots import slot_of
+from gossip.slots import SLOT_COUNT, slot_of
 from tests.cluster.local import running_cluster
 from tests.cluster.slot_moves import move as move_by_key
 from tests.cluster.slot_moves import until_over
@@ -74,6 +74,34 @@ def test_a_flush_leaves_no_key(cluster, proxy, move, flush):
                 pipeline.set(key, 1)
             pipeline.execute()
         moves.result()
+
+
+def count_flushes(cluster):
+    stats = [cluster.node(port).info("commandstats") for port in cluster.ports]
+    return [each["cmdstat_flushall"]["calls"] for each in stats]
+
+
+def test_a_flush_runs_once_beside_an_open_slot(cluster, proxy):
+    source, target = map(cluster.node, cluster.ports)
+    before = count_flushes(cluster)
+    target.execute_command("CLUSTER SETSLOT", SLOT, "IMPORTING", source.execute_command("CLUSTER MYID"))
+    source.execute_command("CLUSTER SETSLOT", SLOT, "MIGRATING", target.execute_command("CLUSTER MYID"))
+    try:
+        assert [proxy.dbsize(), proxy.flushall(), proxy.dbsize()] == [len(KEYS), True, 0]
+    finally:
+        for node in (source, target):
+            node.execute_command("CLUSTER SETSLOT", SLOT, "STABLE")
+    assert count_flushes(cluster) == [each + 1 for each in before]
+
+
+@pytest.mark.long
+def test_a_slot_without_an_owner_stops_no_flush(tmp_path):
+    settings = ("cluster-require-full-coverage=no",)
+    with running_cluster(tmp_path, shards=2, replicas=0, settings=settings) as cluster:
+        proxy = cluster.node(cluster.proxy_port)
+        proxy.mset(dict.fromkeys(KEYS, 1))
+        cluster.node(cluster.ports[-1]).execute_command("CLUSTER DELSLOTS", SLOT_COUNT - 1)
+        assert [proxy.dbsize(), proxy.flushall(), proxy.dbsize()] == [len(KEYS), True, 0]
 
 
 def test_a_flush_of_several_shards_is_refused_in_a_transaction(cluster, proxy):
