@@ -122,7 +122,11 @@ def test_a_transaction_runs_at_the_router_or_at_a_node(connect):
     assert ask("MULTI", "CLIENT SETNAME mine", "CLIENT GETNAME", "EXEC") == [b"OK", b"mine"]
     assert ask("MULTI", "PUBLISH nobody 1", "SET a 1").text.startswith("MOVED")
     assert ask("EXEC").text.startswith("EXECABORT")
-    assert "send it to each primary" in ask("MULTI", "PING", "PUBLISH nobody 1", "EXEC")[1].text
+    assert ask("MULTI", "SELECT 0", "PING", "PUBLISH nobody 1", "EXEC") == [b"OK", b"PONG", 0]
+    for mixed in (("PUBLISH nobody 1", "ROLE"), ("CLIENT SETNAME other", "PUBLISH nobody 1")):
+        assert "outside MULTI" in ask("MULTI", *mixed).text
+        assert ask("EXEC").text.startswith("EXECABORT")
+    assert ask("CLIENT GETNAME") == b"mine"
 
 
 def test_a_subscriber_keeps_the_rules_of_its_protocol_until_reset(connect):

@@ -16,13 +16,24 @@ from node.engine.requests.registry cimport Command
 from node.engine.requests.resp cimport PARSE_BROKEN, PARSE_EMPTY, PARSE_MORE, Parser, parser_restart, parser_step
 from node.engine.requests.session cimport Session
 
+cdef enum Place:  # where a command runs
+    ANYWHERE
+    AT_ROUTER
+    AT_PROXY
+
+cdef frozenset FIT_ANYWHERE = frozenset({"discard", "echo", "exec", "multi", "ping", "quit", "reset", "select", "time", "unwatch"})
+cdef bytes MIXED = (
+    b"ERR at this port, a transaction is either about the router and the connection, or about the cluster's data, scripts and channels:"
+    b" send this command outside MULTI"
+)
+
 
 cdef class RedirectedClient(Client):
     cdef public frozenset proxied  # the names of the commands that the proxy serves, if they come without keys
     cdef public object prepare  # callable(client): gives it node connections for its present state. Returns False if it gets none
     cdef public tuple login  # the user and password of its last AUTH; None: there was none
     cdef bint _is_prepared  # no command has changed its state since the last `prepare`
-    cdef bint _queues_at_proxy  # its transaction began with a command for the proxy
+    cdef Place _transaction_place  # that of the queued commands
 
     def __cinit__(self):
         self.is_redirected = True
@@ -54,13 +65,19 @@ cdef class RedirectedClient(Client):
             self.argv = parser.argv + parser.argv_base
             self.argc = <int> parser.argc
             command = self._command()
-        cdef bint is_proxied = command is not None and self._is_for_proxy(command) and self._has_connections(command)
+        cdef bint is_mixed = command is not None and not self._fits_transaction(command)
+        cdef bint is_proxied = command is not None and not is_mixed and self._is_for_proxy(command) and self._has_connections(command)
         parser_restart(parser)
         if is_proxied or outcome == PARSE_EMPTY or outcome == PARSE_BROKEN:
             return Client._next(self, input, taken_bytes)
 
         if self.first != self.next:
             return self._wait_for_replies(0)
+        if is_mixed:
+            self._reject(command, MIXED)
+            taken_bytes[0] = size
+            return TAKEN
+
         self._is_prepared = False
         self.input_at = input.at
         Session._process(self, input.at, size, taken_bytes, 1)
@@ -69,14 +86,25 @@ cdef class RedirectedClient(Client):
     cdef bint _is_for_proxy(self, Command command) except -1:
         if _changes_subscriber(self, command):
             return self.pool.links is not None
-        if self.key_prefix is not None:  # the nodes would not know of it
+        if listed_keys(command, self.argv, self.argc):
             return False
+        return (self._place_of(command) if self.transaction is None else self._transaction_place) == AT_PROXY
 
-        # A transaction runs in one place, which its first command decides.
-        if self.transaction is not None and self.transaction.queued:
-            return self._queues_at_proxy and not listed_keys(command, self.argv, self.argc)
-        self._queues_at_proxy = command.name in self.proxied and not listed_keys(command, self.argv, self.argc)
-        return self._queues_at_proxy
+    cdef Place _place_of(self, Command command) except *:
+        if command.name in FIT_ANYWHERE or listed_keys(command, self.argv, self.argc):  # a key gets MOVED in any case
+            return ANYWHERE
+        return AT_PROXY if command.name in self.proxied and self.key_prefix is None else AT_ROUTER  # the nodes would not know a prefix
+
+    cdef bint _fits_transaction(self, Command command) except -1:
+        """A transaction runs in one place. This notes it, or returns False if the command needs the other."""
+        if self.transaction is None:
+            self._transaction_place = ANYWHERE
+            return True
+
+        cdef Place place = self._place_of(command)
+        if self._transaction_place == ANYWHERE:
+            self._transaction_place = place
+        return place == ANYWHERE or place == self._transaction_place
 
     cdef bint _has_connections(self, Command command) except -1:
         if _changes_subscriber(self, command):
