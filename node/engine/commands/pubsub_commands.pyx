@@ -54,7 +54,7 @@ cdef inline bint _routers_listen(Session s, PubSub pubsub) noexcept:
 
 
 cdef int64_t _publish_to_routers(Session s, PubSub pubsub, int first) except -1:
-    if s.engine.cluster and pubsub.withheld.routers and _begins_here(s):
+    if s.engine.cluster and _begins_here(s):
         pubsub.withheld.send_unasked(s, first)
     return pubsub.of_routers.publish(s.argv[first], s.argv[first + 1]) if _routers_listen(s, pubsub) else 0
 

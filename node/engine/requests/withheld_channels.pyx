@@ -113,8 +113,7 @@ cdef class WithheldChannels:
 
     def holds(self, Session session not None, str command not None):
         """Whether the request in argv needs channels that have yet to arrive. If so, its session is resumed later."""
-        # A router that connects later learns from the wanted slots that its subscribers may have missed a message.
-        if not self.routers and (command != "publish" or self.on_asked is None):
+        if not self.routers:
             return False
         if command == "publish":
             is_concerned = self._ask_for_channel(session.engine, session.argv[1])
@@ -135,8 +134,12 @@ cdef class WithheldChannels:
     def send_unasked(self, Session publisher not None, int first):
         """Sends the channel and the message from argv[first] on to the routers that have yet to say whether they want it."""
         cdef Session router
+        if self.on_asked is None:
+            return
+
+        # Also without routers: one that connects later learns from it that its subscribers may have missed a message.
         self._ask_for_channel(publisher.engine, publisher.argv[first])
-        if not any(self.routers.values()) or _topic(publisher.argv[first]) == SLOTS:
+        if not self.routers or not any(self.routers.values()) or _topic(publisher.argv[first]) == SLOTS:
             return
         channel = span_bytes(publisher.argv[first])
         shared, subscribe = publisher.engine.observer.pubsub.of_routers, publisher.engine.registry.get("subscribe")

@@ -73,7 +73,16 @@ async def test_the_first_message_counts_the_routers_clients(tmp_path, monkeypatc
         await answer_ask(router)
         assert await client.reply() == ([3] if preparation == "queued" else 3)
         assert await router.reply() == [b"message", b"news", b"m"]
-        assert await offer(late_router) == 0  # the node's shard has all slots
+        assert await offer(late_router) == b"\1" * SLOT_COUNT  # the node's shard has all slots
+
+
+@pytest.mark.parametrize("way", REQUESTS)
+async def test_a_late_router_learns_that_it_may_have_missed_a_message(tmp_path, way):
+    async with lone_primary(tmp_path) as (_, client, router, _):
+        await client(b"SCRIPT", b"LOAD", SCRIPT)
+        await client(b"FUNCTION", b"LOAD", LIBRARY)
+        assert await client(*REQUESTS[way]) == 0
+        assert (await offer(router))[slot_of(b"news")] == 1
 
 
 async def test_a_script_that_calls_a_renamed_publish_asks_too(tmp_path, monkeypatch):
