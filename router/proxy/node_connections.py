@@ -809,10 +809,10 @@ class NodeConnections:
     def _refuse_overdue(self, timeout_ms: int) -> None:
         """Ends the wait of clients for a connection. A node that throttles lives, and takes writes slowly."""
         for client in self.pool.waiting:
-            if not client.waits_ms or self.clock.waited_ms(client.waits_ms) <= timeout_ms:
-                continue
             owner = self.owner(client.waits_slot)
-            if owner in self._throttling:
+            if not client.waits_ms or owner in self._throttling:
+                continue
+            if self.clock.queued_ms(client.waits_ms, str(owner), has_left=client.leaves) <= timeout_ms:
                 continue
 
             if self.clock.waited_ms(client.waits_ms, str(owner)) <= timeout_ms:

@@ -57,10 +57,9 @@ class Outages:
         """Whether the owner wants the other shards' keys served. A close would stop those requests too."""
         return len(self._owners) > 1 and not self._config.flag("cluster-require-full-coverage")
 
-    @property
-    def is_stalled(self) -> bool:
-        """Whether requests wait for a stalled primary, so that no timeout runs."""
-        return bool(self._stalled) and not self._serves_in_part
+    def stalled(self) -> list[str]:
+        """The addresses of the primaries for which requests wait without a timeout."""
+        return list(map(str, self._stalled)) if self._stalled and not self._serves_in_part else []
 
     @property
     def are_all_stalled(self) -> bool:

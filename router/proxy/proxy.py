@@ -137,7 +137,6 @@ from router.dump import sync
 from router.dump.commands import DumpCommands
 from router.failures import failed_shards
 from router.proxy import (
-    all_keys,
     client_tracking,
     config_set,
     search,
@@ -247,7 +246,7 @@ class Proxy:
         self.hot = Hot()
         self._scripts = Scripts()
         self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
-        self.states.clock.is_stalled = lambda: self.outages.is_stalled
+        self.states.clock.stalled = self.outages.stalled
         member = process_with(engine).cluster
         assert member is not None
         self._caught = CaughtReplies(pump, self.states, self._begin_task)
@@ -279,7 +278,7 @@ class Proxy:
             self._monitoring.dump_fields = self._dump.persistence_fields
         ask_primaries = (self._dump or self._primaries).reply
         self._transactions = Transactions(pump, self._retries, self._batches, ask_primaries, self._monitoring)
-        self._memcached = WholeCluster(config, self._primaries.ask_all, partial(all_keys.ask, self._retries))
+        self._memcached = WholeCluster(config, self._primaries.ask_all, self._retries)
         connection = ConnectionCommands(self.states, self._retries)
 
         # Each way returns the encoded reply.
@@ -460,8 +459,10 @@ class Proxy:
             while True:
                 if not self.states.has_links:
                     self._scripts.flush()  # no node could report a flush
+                    self._pump.departures.pause_reviews()
                     self._needed = trio.Event()
                     await self._needed.wait()
+                    self._pump.review_departures()
 
                 step_ms = tick_ms(self._retries.timeout_ms())
                 await trio.sleep(step_ms / 1000)

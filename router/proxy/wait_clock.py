@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from router.time_limits import STOOD_STILL_MS
@@ -17,23 +17,26 @@ class WaitClock:
     Args:
         timeout_ms: returns the current limit for a request.
     Attributes:
-        is_stalled: returns whether a primary is stalled (outages.py).
+        stalled: returns the addresses of the stalled primaries (outages.py).
     """
 
     def __init__(self, engine: Engine, timeout_ms: Callable[[], int]) -> None:
         self._engine = engine
         self._timeout_ms = timeout_ms
-        self.is_stalled: Callable[[], bool] = lambda: False
+        self.stalled: Callable[[], Iterable[str]] = tuple
         self._read_ms = engine.monotonic_now_ms  # at the last tick
         self._resumed_ms = 0  # the end of the last pause or standstill. No earlier time counts
         self._busy_ms: dict[str, int] = {}  # by address: when the node last said that it is busy
+        self._stalled_ms: dict[str, int] = {}  # by address: the end of its last stall. '': of any node's
         self._healed_ms = 0  # the end of the last cut from any node, since a request may need several
 
     def tick(self) -> None:
         """Call it several times a second."""
         now_ms = self._engine.monotonic_now_ms
-        if self._engine.paused or self.is_stalled() or now_ms - self._read_ms > STOOD_STILL_MS:
+        if self._engine.paused or now_ms - self._read_ms > STOOD_STILL_MS:
             self._resumed_ms = now_ms
+        for address in self.stalled():
+            self._stalled_ms[address] = self._stalled_ms[""] = now_ms
         self._read_ms = now_ms
 
     def note_busy(self, address: str, at_ms: int) -> None:
@@ -50,13 +53,25 @@ class WaitClock:
         self._healed_ms = self._engine.monotonic_now_ms
 
     def waited_ms(self, since_ms: int, address: str = "", *, limit_ms: float | None = None) -> int:
-        """How much of the time since then counts towards a timeout, if the wait is for this node.
+        """How much of the time since then counts towards a timeout, if the wait is for this node, or for any.
 
         Args:
             limit_ms: the wait's limit, if it is not that of a request. Heals can at most double it.
         """
         self.tick()
-        began_ms = max(since_ms, self._resumed_ms, self._busy_ms.get(address, 0))
+        excused_ms = max(self._busy_ms.get(address, 0), self._stalled_ms.get(address, 0))
+        return self._counted_ms(max(since_ms, excused_ms), limit_ms)
+
+    def queued_ms(self, since_ms: int, address: str, *, has_left: bool) -> int:
+        """The same for a request that the router still holds. A node's long request counts.
+
+        So does a stall if the client has left, or such clients would pile up to `maxclients`.
+        """
+        self.tick()
+        return self._counted_ms(since_ms if has_left else max(since_ms, self._stalled_ms.get(address, 0)))
+
+    def _counted_ms(self, since_ms: int, limit_ms: float | None = None) -> int:
+        began_ms = max(since_ms, self._resumed_ms)
         if self._healed_ms > began_ms:
             began_ms = int(min(self._healed_ms, began_ms + (limit_ms or self._timeout_ms())))
         return self._read_ms - began_ms

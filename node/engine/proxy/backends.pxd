@@ -44,6 +44,7 @@ cdef class Backend(Session):
     cdef readonly bint is_ahead_of_socket
     cdef public str token  # the secret by which other connections name this one to its node; empty: the node knows none
     cdef readonly bint is_stuck  # it counts as full until its node answers
+    cdef bint is_withheld  # it sends nothing more, and ends when its node has answered the rest
     cdef bint was_full  # since the pool was last woken. Sending may have made room before the next reply arrives
     cdef readonly int64_t heard_ms  # the time of the last reply, or of the request that ended an idle period
     cdef public object on_push  # callable(message) for unsolicited messages; if None, an unexpected reply closes the connection

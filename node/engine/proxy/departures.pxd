@@ -23,10 +23,11 @@ cdef class Departures:
     cdef dict _by_name  # an item of RequestKeys.names -> the leavers that write it, the earliest first
     cdef int64_t _failed_ms[16384]  # when each slot's primary was last replaced without a handover
     cdef public bint has_other_routers  # so a client that gives up here may write again there
-    cdef int64_t _reviewed_ms
+    cdef int64_t _reviewed_ms  # 0: no review is due
     cdef int64_t _resumed_ms  # when this router last went on after a standstill
 
     cdef bint may_have_gone_on(self, Pipeline client) except -1
+    cdef bint _has_missed_review(self) noexcept
     cdef bint add(self, Pipeline client) except -1
     cdef int remove(self, Pipeline client) except -1
     cdef int note_progress(self, Pipeline client) except -1

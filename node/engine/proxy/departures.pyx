@@ -153,7 +153,7 @@ cdef class Departures:
         # The kernel does not keep the time of a reset, and TLS sends data with its close. So our own delay must tell.
         cdef int64_t now_ms = client.engine.monotonic_ms
         cdef int64_t held_ms = now_ms - min(client.waits_ms or now_ms, client.retry_ms or now_ms)
-        cdef bint has_stood_still = now_ms - self._reviewed_ms > STANDSTILL_MS or now_ms - self._resumed_ms < STANDSTILL_MS
+        cdef bint has_stood_still = self._has_missed_review() or now_ms - self._resumed_ms < STANDSTILL_MS
         return held_ms >= GIVES_UP_MS or has_stood_still
 
     cdef int remove(self, Pipeline client) except -1:
@@ -176,10 +176,17 @@ cdef class Departures:
             _wake_followers(leaver)
         return 0
 
+    cdef bint _has_missed_review(self) noexcept:
+        return self._reviewed_ms != 0 and self._pump.engine.monotonic_ms - self._reviewed_ms > STANDSTILL_MS
+
+    def pause_reviews(self):
+        """The proxy has no clients, so the time until the next review is no standstill."""
+        self._reviewed_ms = 0
+
     cdef int review(self) except -1:
         """Call it several times a second."""
         cdef Leaver leaver
-        if self._pump.engine.monotonic_ms - self._reviewed_ms > STANDSTILL_MS:
+        if self._has_missed_review():
             self._resumed_ms = self._pump.engine.monotonic_ms
         self._reviewed_ms = self._pump.engine.monotonic_ms
 

@@ -369,10 +369,19 @@ cdef class ProxyPump(Pump):
                 session.out_sent = session.out.used_bytes
             elif (<Client> session).is_corked and not session.closing and not session.flooded:
                 return 0
-        elif self.departures.has_other_routers and isinstance(session, Backend) and self._withdraws_late(<Backend> session):
-            self.close(session, "it has the unsent write of a client that has given up")  # the other requests are sent anew
-            return 0
+        elif self.departures.has_other_routers and isinstance(session, Backend):
+            if (<Backend> session).is_withheld or self._withdraws_late(<Backend> session):
+                return self._withhold(<Backend> session)
         return Pump._send(self, session)
+
+    cdef int _withhold(self, Backend backend) except -1:
+        """Closes it once no outcome can be lost. The unsent requests of the other clients then go to a new connection."""
+        cdef PendingRequest *oldest = &backend.pending[backend.first & (backend.room - 1)]
+        backend.is_withheld = True
+        if backend.closing or backend.first == backend.next or oldest.end_bytes > backend.output_bytes:
+            self.close(backend, backend.close_reason or "it has the unsent write of a client that has given up")
+            return 0
+        return self._want(backend, EPOLLIN)
 
     cdef bint _withdraws_late(self, Backend backend) except -1:
         """Whether a stall in the middle of a turn has left the write of a client that has gone on in this output."""

@@ -93,15 +93,18 @@ class Cluster:
             )
         self.router.proxy.apply_topology(replace(topology, shards={"s": self._shard}))
 
-    def share(self, ranges, *, unknown="", **ports):
+    def share(self, ranges, *, unknown="", dead="", **ports):
         """Makes a and b two shards.
 
         Args:
             ranges: (first slot, last slot, node).
             unknown: a primary that gossip has not told the router of.
+            dead: a primary that gossip holds dead.
             ports: other addresses.
         """
         members = {name: {"host": "127.0.0.1", "port": port} for name, port in (self.ports | ports).items()}
+        if dead:
+            members[dead]["status"] = "dead"
         self._ranges = ranges
         slots = [(first, last, {"a": "s", "b": "t"}[name]) for first, last, name in ranges]
         topology = topology_of({"s": "a", "t": "b"}, slots, voters="a", **members)

@@ -322,3 +322,15 @@ async def test_a_stalled_router_drops_a_write_that_may_have_been_retried(
     await cluster.send("EXISTS k")  # behind all that was sent for the client
     await cluster.outcome()
     assert bool(cluster.received) == runs
+
+
+async def test_an_idle_router_has_not_stalled(nursery, tmp_path):
+    cluster = Cluster()
+    await cluster.start(nursery, tmp_path)
+    cluster.router.pump.departures.has_other_routers = True
+    await until(lambda: cluster.router.pump.client_count == 1)
+
+    await cluster.client.stream.send_all(encoded("plain"))
+    reset(cluster.client.stream.socket)
+    await until(lambda: cluster.commands["a"] == [b"SET"])
+    cluster.router.pump.close_all()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 import trio
 
@@ -74,7 +76,7 @@ async def test_a_stalled_primary_lets_its_clients_wait(cluster, monkeypatch, lin
     await until(lambda: cluster.received, "the node has the command")
     cluster.frozen = {"a"}
     cluster.promote("a", status="dead")
-    await until(lambda: cluster.router.proxy.outages.is_stalled)
+    await until(cluster.router.proxy.outages.stalled)
 
     # Both the timeout and the router's turning away of clients would be due.
     shorten_timeout(cluster)
@@ -92,8 +94,32 @@ async def test_a_stall_ends_with_its_process(cluster):
     shorten_timeout(cluster)
     cluster.frozen = {"a"}
     cluster.promote("a", status="dead")
-    await until(lambda: cluster.router.proxy.outages.is_stalled)
+    await until(cluster.router.proxy.outages.stalled)
     await cluster.send("GET k")
 
     cluster.kill("a")
     assert await cluster.outcome() == CLOSED
+
+
+async def test_a_stall_does_not_hide_the_death_of_another_primary(cluster):
+    shorten_timeout(cluster)
+    cluster.frozen = {"a"}
+    cluster.share(HALVES, dead="a")
+    await until(cluster.router.proxy.outages.stalled)
+    cluster.kill("b")
+    await cluster.send(f"GET {AT_B}")
+    assert await cluster.outcome() == CLOSED
+
+
+async def test_clients_that_have_left_do_not_pile_up_during_a_stall(cluster):
+    shorten_timeout(cluster)
+    cluster.frozen = {"a"}
+    cluster.promote("a", status="dead")
+    await until(cluster.router.proxy.outages.stalled)
+    await cluster.send("GET k")
+
+    for _ in range(5):
+        with socket.create_connection(("127.0.0.1", cluster.router.ports.port)) as sock:
+            sock.sendall(b"GET k\r\n")
+    await until(lambda: cluster.router.pump.departures.count == 5)
+    await until(lambda: cluster.router.pump.client_count == 1)
