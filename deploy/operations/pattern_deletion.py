@@ -29,6 +29,7 @@ from client.inspection.node_view import POLLING
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, NodeFields, NodeLine, parse_nodes, split_node_line
 from gossip.slots import SLOT_COUNT, slot_of
+from node.engine.structures.whole_databases import database_of
 from router.proxy.fan_out import SLOT_BITS
 
 STEP_KEYS: Final = 1_000
@@ -120,6 +121,8 @@ class PatternDeletion:
         self.deleted = 0
         self._glob, self._database, self._progress = glob, database, progress
         self._filter = (glob, b"TYPE", kind) if kind else (glob,)
+        # Without `spread-databases`, a router may keep a database whole that the nodes take for spread.
+        self._skips_stored_names = not database and not glob.startswith((b"{db", b"\\{db"))
         self._database_count = math.inf  # older servers do not tell it
         self._seeds: list[Address] = []
         self._replicas: dict[Address, int] = {}
@@ -198,6 +201,7 @@ class PatternDeletion:
                 async with connect(seed) as node:
                     await _ask(node, "HELLO")
                     if (now := await selection_of(node)) is not None:
+                        self._skips_stored_names &= now.layout is None
                         self._database_count = now.database_count
             except (NoAnswer, _Disturbed, Failed) as error:
                 raise Failed(explain_no_answer(seed, reason_of(error))) from None
@@ -289,6 +293,8 @@ class PatternDeletion:
         cursor = int(following)
         passed = bisect_left(primary.slots, cursor >> SLOT_BITS)
         self._parts[primary.address] = passed / max(1, len(primary.slots)) if cursor else 1.0
+        if (primary.line or primary.hidden) and self._skips_stored_names:
+            keys = [key for key in keys if not 0 < database_of(key) < self._database_count]
         return cursor, keys
 
     async def _count_at(self, primary: _Primary) -> None:
