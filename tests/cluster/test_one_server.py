@@ -131,14 +131,18 @@ def test_a_restart_under_a_second_launcher_refuses_nobody_and_a_narrower_bind_ho
 
 
 @pytest.mark.long
-def test_a_router_without_its_nodes_gives_errors_and_keeps_listening(tmp_path):
+def test_a_router_whose_nodes_stall_lets_clients_wait_and_keeps_listening(tmp_path):
     with launched(tmp_path, "--shards", "1", "--set", "cluster-node-timeout=2000"), never_refused(PROXY):
         with ExitStack() as frozen:
             for node in (each.key for each in existing_record(tmp_path).started if each.kind == "node"):
                 send_signal(node, signal.SIGSTOP)
                 frozen.callback(send_signal, node, signal.SIGCONT)
-            wait_until(lambda: "CLUSTERDOWN" in subprocess.getoutput(f"redis-cli -p {PROXY} PING"))
-        wait_until(lambda: cli("-p", PROXY, "SET", "a", 1) == "OK")
+            waiting = socket.create_connection(("127.0.0.1", PROXY), 8)  # longer than a cut takes to show
+            waiting.sendall(b"SET a 1\r\n")
+            with pytest.raises(TimeoutError):
+                waiting.recv(100)
+        with waiting:
+            assert waiting.recv(100) == b"+OK\r\n"
 
 
 def change_address(new):

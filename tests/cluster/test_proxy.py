@@ -297,7 +297,7 @@ def test_json_mset_and_mget_reach_all_shards(client: redis.Redis) -> None:
     keys = [f"doc{number}" for number in range(200)]
     assert client.json().mset([(key, "$", {"name": key}) for key in keys])
     assert client.json().mget([*keys, "none"], ".name") == [*keys, None]
-    with pytest.raises(redis.ResponseError, match="Invalid JSON path"):
+    with pytest.raises(redis.ResponseError, match="Error occurred at position"):
         client.json().mget(keys, "$[")
     with pytest.raises(redis.ResponseError, match="wrong number of arguments"):
         client.execute_command("JSON.MSET", "a", "$", 1, "b", "$")

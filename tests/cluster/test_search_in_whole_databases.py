@@ -223,7 +223,7 @@ def test_an_acknowledged_change_survives_a_kill_of_the_primary(tmp_path, shards,
             (f"{script} FT.SYNUPDATE i g red", "OK", "FT.SYNDUMP i", ["red", ["g"]]),
             ("FLUSHDB", "OK", "FT._LIST", []),
             (f"{script} {CREATE}", "OK", "FT._LIST", ["i"]),
-            ("MULTI|FLUSHALL|EXEC", ["OK"], "FT._LIST", []),
+            (f"MULTI|{'FLUSHALL' if shards == 1 else 'FLUSHDB'}|EXEC", ["OK"], "FT._LIST", []),
         ):
             made.whole()
             pid = made.pid(owner_of(made, 1))

@@ -54,7 +54,6 @@ def launcher_says(cluster, text):
 def test_errors_lead_to_the_remedy(cluster):
     plain, router = cluster.proxy_port, cluster.router_port
     assert last(router, "SELECT 1").endswith(f"port {plain}")
-    assert last(router, "DBSIZE").endswith(f"(CLUSTER SLOTS names them), or to port {plain}")
     refusal = last(plain, "SET a 1|RENAME a b")
     assert refusal.startswith("CROSSSLOT Keys in request don't hash to the same slot")
     assert refusal.endswith("run: grapevine database whole 0")

@@ -80,6 +80,9 @@ class Cache(Part):
         self._oldest = dict.fromkeys(self._names, 0)  # the lowest version that a read may return
 
     def prepare(self) -> None:
+        if self._client.config_get("router-split-batches"):  # `set_many` needs it in a spread database
+            self._client.config_set("router-split-batches", "yes")
+
         pipeline = self._client.pipeline(transaction=False)
         for name in self._names:
             pipeline.set(name, self._page(name, 0), ex=60)

@@ -84,7 +84,8 @@ async def test_a_follower_gets_the_names_of_flushed_keys_or_a_full_sync(
     monkeypatch.setattr("node.replication.shared_flushes.NAMES_MAX", names_max)
     cluster = await start_layout(nursery, tmp_path, UNSET, shards=1)
     group = await start_layout(nursery, tmp_path, GROUP)
-    await pipeline(cluster.address, "SET a 1", "SET {db1}:a 1", "SET {db2}:a 1")
+    for prefix in ((), ("CLIENT PREFIX {db1}:",), ("CLIENT PREFIX {db2}:",)):
+        await pipeline(cluster.address, *prefix, "SET a 1")
     await run(group.address, f"FOLLOW START {cluster.address}")
     await assert_copied(cluster, group)
 
