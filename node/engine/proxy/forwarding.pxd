@@ -4,7 +4,6 @@ from libc.stdint cimport uint32_t
 from node.engine.memory.span cimport Span
 from node.engine.proxy.pipeline cimport Pipeline
 from node.engine.proxy.publishing cimport Publisher
-from node.engine.requests.registry cimport Command
 
 
 cdef class Client(Pipeline):
@@ -13,6 +12,5 @@ cdef class Client(Pipeline):
     cdef readonly bint is_redirected  # it is a cluster client instead (redirecting.pyx)
     cdef Publisher publisher
 
-    cdef Command _command(self)
     cdef bint _is_paused(self, uint32_t flags) except -1
     cdef int _next(self, Span input, Py_ssize_t *taken_bytes) except -1

@@ -17,7 +17,6 @@ While a client waits, at most RECEIVED_BYTES of its further requests are read.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from cpython.object cimport PyObject
 from libc.stdint cimport uint8_t, uint32_t
 
 from node.engine.memory.buf cimport buf_append
@@ -27,6 +26,7 @@ from node.engine.proxy.blocking_commands cimport can_block, try_blocking
 from node.engine.proxy.checks cimport may_write, refusal_of, slot_of_keys
 from node.engine.proxy.departures cimport Departures, may_be_held
 from node.engine.proxy.hot_reads cimport send_read
+from node.engine.proxy.lookup cimport find_command
 from node.engine.proxy.pipeline cimport (
     OWN,
     ROUTING_BLOCKING,
@@ -54,12 +54,10 @@ from node.engine.proxy.split_keys cimport keep_part, split, write_joined
 from node.engine.proxy.transactions cimport end_watch, queue, try_exec, try_watch
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
-from node.engine.requests.leases cimport with_lease
 from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
 from node.engine.requests.rate_limits cimport command_must_wait, note_taken
 from node.engine.requests.registry cimport (
     FLAG_MAY_REPLICATE,
-    FLAG_NO_AUTH,
     FLAG_PUBSUB,
     FLAG_READONLY,
     FLAG_WHILE_PAUSED,
@@ -107,27 +105,9 @@ def uses_proxy(session):
     return isinstance(session, Client) and (<Client> session).pool.links is not None
 
 
-# The row of the request in argv; None if the request is malformed, or needs a login first.
-cdef inline Command _find_command(Client client):
-    cdef Command command
-    cdef void *found = client.engine.registry.find(client.argv[0]) if client.engine.renamed is None else client.find_renamed()
-    if found == NULL:
-        return None
-    command = <Command> <PyObject *> found
-    if command.children is not None and client.argc > 1:
-        command = command.children.get(span_bytes(client.argv[1]).lower())
-        if command is None:
-            return None
-    if 0 < command.arity < client.argc:
-        command = with_lease(client.engine, command, client.argv, client.argc) or command
-    if (command.arity > 0 and client.argc != command.arity) or client.argc < -command.arity:
-        return None
-    return None if must_log_in(client) and not command.flags & FLAG_NO_AUTH else command
-
-
 cdef inline int _take(Client client, Span raw) except -1:
     """Routes the request in argv. Returns TAKEN, WAITS or OWN."""
-    cdef Command command = _find_command(client)
+    cdef Command command = find_command(client)
     cdef int routing
     if command is None:
         return OWN if client.first == client.next else client._wait_for_replies(0)  # the Session writes the error
@@ -406,9 +386,6 @@ cdef class Client(Pipeline):
             parser_drop_arrived(parser, &self.keyspace.store.values)
         parser_restart(parser)
         return TAKEN
-
-    cdef Command _command(self):
-        return _find_command(self)
 
     @property
     def has_request_under_way(self):

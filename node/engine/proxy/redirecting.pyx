@@ -9,6 +9,7 @@ Most clients never need the proxy. So a client gets node connections only with i
 from node.engine.memory.span cimport Span
 from node.engine.proxy.backends cimport Pool
 from node.engine.proxy.forwarding cimport Client
+from node.engine.proxy.lookup cimport find_command
 from node.engine.proxy.pipeline cimport TAKEN, UNFINISHED
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.key_positions cimport listed_keys
@@ -64,7 +65,7 @@ cdef class RedirectedClient(Client):
         if outcome != PARSE_EMPTY and outcome != PARSE_BROKEN:
             self.argv = parser.argv + parser.argv_base
             self.argc = <int> parser.argc
-            command = self._command()
+            command = find_command(self)
         cdef bint is_mixed = command is not None and not self._fits_transaction(command)
         cdef bint is_proxied = command is not None and not is_mixed and self._is_for_proxy(command) and self._has_connections(command)
         parser_restart(parser)
