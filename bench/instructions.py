@@ -130,9 +130,17 @@ Counts = Mapping[str, int]
 def count(python: str) -> list[float]:
     """The instructions for each of NAMES in this interpreter's Grapevine.
 
+    Two names can collide in Python's cache of attributes, by their addresses alone, which costs a request
+    1,000 instructions. So this is the lower count of two layouts of the heap.
+
     Raises:
         LoadFailed, ServerFailed: valgrind or a C compiler is missing, or the requests failed.
     """
+    shifted = "padding = [str(each) * (each % 9) for each in range(1000)]\n" + PROGRAM
+    return list(map(min, _count_program(python, PROGRAM), _count_program(python, shifted)))
+
+
+def _count_program(python: str, program: str) -> list[float]:
     if shutil.which("valgrind") is None:
         raise LoadFailed("valgrind is not installed (Debian, Ubuntu: apt-get install valgrind)")
     with tempfile.TemporaryDirectory() as directory:
@@ -140,7 +148,7 @@ def count(python: str) -> list[float]:
         tool = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", "--callgrind-out-file=counts"]
         try:
             done = subprocess.run(
-                [*tool, python, "-c", PROGRAM, str(switch)], cwd=directory, capture_output=True, text=True,
+                [*tool, python, "-c", program, str(switch)], cwd=directory, capture_output=True, text=True,
                 env={**os.environ, "PYTHONHASHSEED": "0"}, timeout=CALLGRIND_S_MAX, check=False,
             )  # fmt: skip
         except subprocess.TimeoutExpired:
