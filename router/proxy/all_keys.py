@@ -46,9 +46,7 @@ def uses_all_keys(words: Sequence[bytes]) -> bool:
     return spec is not None and "keyspace" in spec.categories
 
 
-async def ask(
-    retries: Retries, links: NodeConnections, request: bytes, join: Join, *, is_flush: bool
-) -> bytes:
+async def ask(retries: Retries, links: NodeConnections, request: bytes, join: Join, is_flush: bool) -> bytes:
     """The joined replies of all primaries. Raises Broken."""
     attempts = Attempts(links, retries.timeout_ms())
     looks_first = is_flush

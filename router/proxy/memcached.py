@@ -14,7 +14,7 @@ from node.context import process_of
 from node.engine.proxy.memcached_client import MemcachedClient
 from node.memcached.endpoint import ConfigurationEndpoint
 from node.memcached.listener import configured_memcached
-from router.proxy import all_keys, fan_out
+from router.proxy import fan_out
 
 if TYPE_CHECKING:
     from node.acl.users import Users
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from router.proxy.fan_out import Join
     from router.proxy.node_connections import NodeConnections
     from router.proxy.proxy import Proxy
-    from router.proxy.retries import Retries
 
 AskAll = Callable[["NodeConnections", bytes, "Join"], Awaitable[bytes]]
+AskAboutKeys = Callable[["NodeConnections", bytes, "Join", bool], Awaitable[bytes]]  # True: it is a flush
 
 LIMIT_MIN_MB: Final = 8  # of `cache_memlimit`
 
@@ -56,12 +56,13 @@ class MemcachedProxyPort:
 class WholeCluster:
     """Answers the memcached commands that concern the whole cluster."""
 
-    def __init__(self, config: Config, ask_all: AskAll, retries: Retries) -> None:
+    def __init__(self, config: Config, ask_all: AskAll, ask_about_keys: AskAboutKeys) -> None:
         """
         Args:
             ask_all: sends a request to all primaries, and joins their replies.
+            ask_about_keys: the same, for a request that must meet each key once (all_keys.py).
         """
-        self._retries = retries
+        self._ask_about_keys = ask_about_keys
         self._endpoint = ConfigurationEndpoint(config)
         self._ask_all = ask_all
 
@@ -89,7 +90,7 @@ class WholeCluster:
         is_flush = words[0] == b"flush_all"
         try:
             if is_flush or words[1:2] in ([b"cachedump"], [b"metadump"]):
-                reply = await all_keys.ask(self._retries, links, request, join, is_flush=is_flush)
+                reply = await self._ask_about_keys(links, request, join, is_flush)
             else:
                 reply = await self._ask_all(links, request, join)
         finally:  # also if the client has left, as after `noreply`

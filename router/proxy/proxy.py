@@ -137,6 +137,7 @@ from router.dump import sync
 from router.dump.commands import DumpCommands
 from router.failures import failed_shards
 from router.proxy import (
+    all_keys,
     client_tracking,
     config_set,
     search,
@@ -278,7 +279,7 @@ class Proxy:
             self._monitoring.dump_fields = self._dump.persistence_fields
         ask_primaries = (self._dump or self._primaries).reply
         self._transactions = Transactions(pump, self._retries, self._batches, ask_primaries, self._monitoring)
-        self._memcached = WholeCluster(config, self._primaries.ask_all, self._retries)
+        self._memcached = WholeCluster(config, self._primaries.ask_all, partial(all_keys.ask, self._retries))
         connection = ConnectionCommands(self.states, self._retries)
 
         # Each way returns the encoded reply.

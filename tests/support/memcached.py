@@ -238,7 +238,7 @@ class Routed:
                 moved = True
         return moved
 
-    async def _ask_all(self, _links: object, request: bytes, join: Join) -> bytes:
+    async def _ask_all(self, _links: object, request: bytes, join: Join, _is_flush: bool = False) -> bytes:
         return join([link.feed(request) for link in self.links])
 
     def _answer(self, client: Client, name: str, words: list[bytes]) -> None:
