@@ -97,15 +97,17 @@ async def _compare(connection: Connection, model: Model, items: list[Item], wher
     """Returns a difference per kind. A key's reads form a transaction, so it cannot expire between them."""
     differences: dict[str, str] = {}
     batches = [KINDS[item.kind].reads(item) for item in items]
-    atomic = bool(items) and KINDS[items[0].kind].scope == "key"
-    if atomic:
-        batches = [[("MULTI",), *batch, ("EXEC",)] for batch in batches]
+    batches = [
+        [("MULTI",), *batch, ("EXEC",)] if KINDS[item.kind].is_read_atomically else batch
+        for item, batch in zip(items, batches, strict=True)
+    ]
     sent_ms = CLOCK.earliest_ms()
     replies = await connection.pipeline([encode_command(*words) for batch in batches for words in batch])
     answered_ms, rest = CLOCK.latest_ms(), iter(replies)
     _check_answered(replies)
     for item, batch in zip(items, batches, strict=True):
         own: Any = [next(rest) for _ in batch]
+        atomic = KINDS[item.kind].is_read_atomically
         if atomic and not isinstance(own[-1], list):
             raise Failure(f"{where}: {item} cannot be read: {own}")
         seen = KINDS[item.kind].parse(item, own[-1] if atomic else own, model)

@@ -75,6 +75,12 @@ class Kind(ABC):
     name: ClassVar[str]
     scope: ClassVar[Literal["key", "shard", "cluster"]] = "key"
     in_backups: ClassVar[bool] = True
+
+    @property
+    def is_read_atomically(self) -> bool:
+        """Whether its reads form a transaction."""
+        return self.scope == "key"
+
     count: ClassVar[int] = 12
     databases: ClassVar[int] = 1
 
@@ -490,6 +496,10 @@ class WholeDocument(Document):
     """A document of a whole database. Its item has the stored name, which gives its slot."""
 
     name, count = "whole-document", 12
+
+    @property
+    def is_read_atomically(self) -> bool:
+        return False  # a queued CLIENT PREFIX would come too late to find the slot
 
     def items(self) -> list[Item]:
         return [Item(self.name, f"{SEARCHED_PREFIX}document:{at}") for at in range(self.count)]
