@@ -22,6 +22,7 @@ cdef extern from "Python.h":
 # The offset of a held reply that is not known yet.
 HELD_LATE = <uint64_t> 0xFFFFFFFFFFFFFFFF
 cdef uint64_t FOR_VOTE = <uint64_t> 1 << 63  # plus a number: the reply waits for the voters first
+cdef uint64_t ANY_OFFSET = 0  # for _replace_held
 
 
 cdef class HeldReplies(Replies):
@@ -93,45 +94,16 @@ cdef class HeldReplies(Replies):
 
     def end_held(self, bytes wrote_text not None, bytes read_text not None):
         """Replaces each held reply with an error, and returns how many there were. Other replies are unchanged."""
-        cdef Py_ssize_t at = self.out_sent
-        cdef Py_ssize_t pin_at = self.pin_at
-        cdef Py_ssize_t mark
-        cdef Py_ssize_t rest_bytes = 0
-        cdef Hold *hold
-        cdef bytes rest
         require_open()
         self.sendable_bytes()  # first release the replies that are committed
-        mark = self.hold_at
-        pieces = []
-        ended = 0
-        while mark < self.holds.used_bytes:
-            hold = <Hold *> (self.holds.data + mark)
-            text = b"-%b\r\n" % (wrote_text if hold.wrote else read_text)
-            pieces += [bytes(self.out.data[at:hold.begin_bytes]), text]
-            pin_at = self.move_pins(pin_at, hold.begin_bytes, rest_bytes - at)
-            self.remove_pins(pin_at, hold.end_bytes)
-            rest_bytes += hold.begin_bytes - at + len(text)
-            at = hold.end_bytes
-            self.count_error(text[1:])
-            mark += sizeof(Hold)
-            ended += 1
-        pieces.append(bytes(self.out.data[at:self.out.used_bytes]))
-        self.move_pins(pin_at, PY_SSIZE_T_MAX, rest_bytes - at)
-        rest = b"".join(pieces)
-        buf_free(&self.holds)
-        self.hold_at = 0
-        self.queued_at = 0
-        self.out.used_bytes = 0
-        self.out_sent = 0
-        buf_append(&self.out, PyBytes_AS_STRING(rest), PyBytes_GET_SIZE(rest))
-        return ended
+        return _replace_held(self, ANY_OFFSET, wrote_text, read_text)
 
     def hold_for_vote(self, Py_ssize_t mark, uint64_t number):
         """Holds the reply from `mark` on until `end_vote` with this number."""
         self.hold(mark, FOR_VOTE + number, True)
 
     def end_vote(self, uint64_t number, bytes why_unknown):
-        """Leaves the replies that wait for this vote to the gate. With a reason, errors replace them."""
+        """Leaves the replies that wait for this vote to the gate. With a reason, errors replace them, and no others."""
         cdef Hold *hold
         cdef Py_ssize_t at
         cdef bint is_held = False
@@ -144,11 +116,55 @@ cdef class HeldReplies(Replies):
                     hold.offset = HELD_LATE
 
         if is_held and why_unknown is not None:
-            wrote_text = b"UNKNOWN applied here, and whether it stays is unknown: " + why_unknown
-            self.end_held(wrote_text, b"TRYAGAIN not answered: " + why_unknown)
+            text = b"UNKNOWN applied here, and whether it stays is unknown: " + why_unknown
+            _replace_held(self, FOR_VOTE + number, text, text)
         self.engine.gate._released.append(self)
 
     @property
     def held_count(self):
         """The number of held replies."""
         return (self.holds.used_bytes - self.hold_at) // <Py_ssize_t> sizeof(Hold)
+
+
+# Puts errors in the place of the replies that wait for `offset`, and returns how many there were. The others stay held.
+cdef int _replace_held(HeldReplies self, uint64_t offset, bytes wrote_text, bytes read_text) except -1:
+    cdef Py_ssize_t at = self.out_sent
+    cdef Py_ssize_t pin_at = self.pin_at
+    cdef Py_ssize_t mark
+    cdef Py_ssize_t rest_bytes = 0
+    cdef Py_ssize_t kept_bytes = 0
+    cdef int ended = 0
+    cdef Hold *hold
+    cdef bytes rest
+    pieces = []
+    for mark in range(self.hold_at, self.holds.used_bytes, sizeof(Hold)):
+        hold = <Hold *> (self.holds.data + mark)
+        if offset != ANY_OFFSET and hold.offset != offset:
+            hold.begin_bytes += rest_bytes - at
+            hold.end_bytes += rest_bytes - at
+            (<Hold *> (self.holds.data + kept_bytes))[0] = hold[0]
+            kept_bytes += sizeof(Hold)
+            continue
+
+        text = b"-%b\r\n" % (wrote_text if hold.wrote else read_text)
+        pieces += [bytes(self.out.data[at:hold.begin_bytes]), text]
+        pin_at = self.move_pins(pin_at, hold.begin_bytes, rest_bytes - at)
+        self.remove_pins(pin_at, hold.end_bytes)
+        rest_bytes += hold.begin_bytes - at + len(text)
+        at = hold.end_bytes
+        self.count_error(text[1:])
+        ended += 1
+
+    pieces.append(bytes(self.out.data[at:self.out.used_bytes]))
+    self.move_pins(pin_at, PY_SSIZE_T_MAX, rest_bytes - at)
+    rest = b"".join(pieces)
+
+    self.holds.used_bytes = kept_bytes
+    if kept_bytes == 0:
+        buf_free(&self.holds)
+    self.hold_at = 0
+    self.queued_at = 0
+    self.out.used_bytes = 0
+    self.out_sent = 0
+    buf_append(&self.out, PyBytes_AS_STRING(rest), PyBytes_GET_SIZE(rest))
+    return ended
