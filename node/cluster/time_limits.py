@@ -60,3 +60,11 @@ def withheld_ms(router_timeout_ms: int) -> int:
     All that another proxy has sent behind it waits too, and must not time out for that.
     """
     return min(router_timeout_ms // 2, WITHHELD_MS_MAX)
+
+
+def index_vote_ms(router_timeout_ms: int) -> int:
+    """How long a reply waits for the vote on its changes to search indexes (node/search/cluster_catalog.py).
+
+    All that a proxy has sent behind it waits too, and must not time out for that.
+    """
+    return router_timeout_ms // 2

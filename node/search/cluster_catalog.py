@@ -9,6 +9,9 @@ A flush, a transaction and a script cannot wait for a vote. In a whole database 
 primary answers all its searches: that primary makes the change at once, proposes it afterwards, and holds
 the reply until then. It proposes only under its lease, and hands over no slot or shard whose changes the
 other nodes lack.
+
+A direct client may search at any node next, so its reply also waits until the nodes that answer have the
+change. A router's does not: the router sends those searches here, and its other clients wait behind it.
 """
 
 from __future__ import annotations
@@ -25,10 +28,11 @@ from client.connection import NoAnswer
 from client.resp import ErrorReply
 from gossip.register import ChangeRefused, NoMajority
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
+from node.cluster.time_limits import index_vote_ms
 from node.context import process_with
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.queries import QueryMemory
-from node.engine.requests.reply import CommandError
+from node.engine.requests.reply import ROUTER_NAME, CommandError
 from node.engine.requests.votes import reply_after_vote
 from node.engine.structures.whole_databases import home_of
 from node.network.endpoints import member_address
@@ -68,6 +72,15 @@ class _HeldReply(NamedTuple):
     session: Session
     first: int
     last: int
+    since_ms: int
+
+
+class _Decision(NamedTuple):
+    """A revision that the voters have. It contains our `edits`, which are the changes up to `last`."""
+
+    revision: int
+    edits: Edits
+    last: int
 
 
 class ClusterCatalog:
@@ -75,16 +88,18 @@ class ClusterCatalog:
 
     def __init__(self, member: ClusterNode, config: Config, indexes: NodeIndexes) -> None:
         self._service, self._role, self._indexes = member.service, member.shard_role, indexes
+        self._config = config
         self._decided = NO_INDEXES
         self._undecided: Edits = {}  # what `change_at_once` has installed ahead of the voters
-        self._spreading: list[Edits] = []  # such edits that are decided, until the other nodes have them
-        self._seen: set[tuple[IndexKey, Definition | None]] = set()  # what such edits have replaced or made
-        self._made = self._recorded = self._lost = 0  # the numbers of the latest such changes
+        self._spreading: list[_Decision] = []  # our decisions, until the other nodes have them
+        self._seen: set[tuple[IndexKey, Definition | None]] = set()  # what our edits have replaced or made
+        # The number of the latest change of `change_at_once` that has reached each state.
+        self._last_made = self._last_voted = self._last_spread = self._last_lost = 0
         self._why_lost = b""
         self._held: list[_HeldReply] = []
         self._is_installed = True
         self._followed: Catalog | None = None  # the source's catalog, until it is decided here
-        self._proposing = False
+        self._proposing = self._watching_spread = False
         self._changing = trio.Lock()  # our own proposals would compete with each other
         self.jobs = member.background_jobs
         self.connections = MemberPool(config, CONNECTIONS_MAX, lambda: QueryMemory().add)
@@ -124,19 +139,25 @@ class ClusterCatalog:
         Raises:
             ChangeRefused, NoMajority: as Service.propose.
         """
+        await self._await_spread(await self._decide(change))
+
+    async def _decide(self, change: CatalogChange) -> int:
+        """Has the voters decide our edits and the change, and announces the result. Returns its revision."""
         async with self._changing:
-            earlier, made = (self._undecided, self._made) if self._has_lease else ({}, 0)
+            earlier, last = (self._undecided, self._last_made) if self._has_lease else ({}, 0)
             both = in_register(lambda catalog: change(self._edited(catalog, earlier)), self._indexes.catalog)
             data = await self._service.propose(SEARCH_REGISTER, both)
             self._forget(earlier)
 
-        self._spreading.append(earlier)
-        try:
-            await self._spread(SearchIndexes.from_data(data).revision)
-        finally:
-            self._spreading.remove(earlier)
-        self._recorded = max(self._recorded, made)
+        revision = SearchIndexes.from_data(data).revision
+        self._spreading.append(_Decision(revision, earlier, last))
+        self._last_voted = max(self._last_voted, last)
+
+        self.observe()
+        self._indexes.send()
+        self._service.notify(SEARCH_REGISTER, [each.id for each in self._other_nodes()])
         self._release_replies()
+        return revision
 
     def _edited(self, catalog: Catalog, edits: Edits) -> Catalog:
         """Raises ChangeRefused if an edit would overwrite another client's change, which it has not seen."""
@@ -145,18 +166,30 @@ class ClusterCatalog:
                 raise ChangeRefused(f"the index {definition} has changed meanwhile: repeat the command")
         return overlaid(catalog, edits)
 
-    async def _spread(self, revision: int) -> None:
-        """Installs this revision, and waits until the nodes that answer have it."""
-        self.observe()
-        self._indexes.send()
-        others = self._other_nodes()
-        self._service.notify(SEARCH_REGISTER, [each.id for each in others])
+    async def _await_spread(self, revision: int) -> None:
+        """Waits until the nodes that answer have this revision."""
 
         async def wait_for(member: MemberView) -> None:
             while isinstance(known := await self._ask(member), int) and known < revision:  # noqa: ASYNC110
                 await trio.sleep(POLL_S)
 
-        await self.jobs.within(ANSWER_MS, self.jobs.together(map(wait_for, others)))
+        await self.jobs.within(ANSWER_MS, self.jobs.together(map(wait_for, self._other_nodes())))
+
+        while self._spreading and self._spreading[0].revision <= revision:
+            self._last_spread = max(self._last_spread, self._spreading.pop(0).last)
+        self._release_replies()
+
+    def _start_watching_spread(self) -> None:
+        """This has a job of its own, so that a silent node does not delay the next vote."""
+        if self._spreading and not self._watching_spread:
+            self._watching_spread = self.jobs.start_own(self._watch_spread)
+
+    async def _watch_spread(self) -> None:
+        try:
+            while self._spreading:
+                await self._await_spread(self._spreading[-1].revision)
+        finally:
+            self._watching_spread = False
 
     def change_at_once(self, change: CatalogChange) -> None:
         """Changes the indexes of whole databases that this node `leads`. The reply waits for the voters.
@@ -167,7 +200,7 @@ class ClusterCatalog:
         before = self._indexes.catalog
         after = change(before)
         edits = {key: after.get(key) for key in {*before, *after} if before.get(key) != after.get(key)}
-        if not edits and self._is_all_recorded:  # otherwise an earlier edit may have done this one's work
+        if not edits and self._is_all_spread:  # otherwise an earlier edit may have done this one's work
             return
 
         if not self._undecided:
@@ -175,42 +208,52 @@ class ClusterCatalog:
         self._seen.update(edits.items(), ((key, before.get(key)) for key in edits))
         self._undecided = {**self._undecided, **edits}
         if edits:
-            self._made += 1
+            self._last_made += 1
             self._indexes.install(after)
 
-        reply_after_vote(functools.partial(self._hold_reply, self._made))
+        reply_after_vote(functools.partial(self._hold_reply, self._last_made))
         self._start_proposal()
 
     @property
-    def _is_all_recorded(self) -> bool:
-        return not self._undecided and not any(self._spreading)
+    def _is_all_spread(self) -> bool:
+        return not self._undecided and not any(each.edits for each in self._spreading)
 
     def _hold_reply(self, first: int, session: Session, mark: int) -> None:
-        session.hold_for_vote(mark, self._made)
-        self._held.append(_HeldReply(session, first, self._made))
+        session.hold_for_vote(mark, self._last_made)
+        self._held.append(_HeldReply(session, first, self._last_made, self._service.now_ms()))
         self._release_replies()
 
     def _release_replies(self) -> None:
-        """Sends the replies whose changes are recorded, and errors for those whose changes may be lost."""
         if not self._held or is_halted():
             return
 
-        recorded = self._made if self._is_all_recorded else self._recorded
-        held, self._held = self._held, []
-        for reply in held:
-            if reply.first <= self._lost:
-                reply.session.end_vote(reply.last, self._why_lost)
-            elif reply.last <= recorded:
-                reply.session.end_vote(reply.last, None)
-            else:
-                self._held.append(reply)
-        if len(self._held) < len(held):
+        count = len(self._held)
+        self._held = [reply for reply in self._held if not self._release(reply)]
+        if len(self._held) < count:
             process_with(self._role.engine).pump.interrupt()
+
+    def _release(self, reply: _HeldReply) -> bool:
+        """Sends the reply, or an error if its changes may be lost. Returns False if it must wait on."""
+        is_voted = reply.last <= self._last_voted or not self._undecided
+        is_spread = reply.last <= self._last_spread or self._is_all_spread
+        limit_ms = index_vote_ms(self._config.integer("router-timeout-ms"))
+
+        if reply.first <= self._last_lost:
+            why_unknown = self._why_lost
+        elif is_spread or (is_voted and reply.session.name == ROUTER_NAME):
+            why_unknown = None
+        elif not is_voted and self._service.now_ms() - reply.since_ms >= limit_ms:
+            why_unknown = b"the voters did not record the search indexes within %d ms" % limit_ms
+        else:
+            return False
+
+        reply.session.end_vote(reply.last, why_unknown)
+        return True
 
     def _give_up(self, edits: Edits, why: str) -> None:
         """Undoes edits that the voters will not get from us."""
         self._forget(edits)
-        self._lost, self._why_lost = self._made, " ".join(why.split()).encode()
+        self._last_lost, self._why_lost = self._last_made, " ".join(why.split()).encode()
         self._release_replies()
 
     def _forget(self, edits: Edits) -> None:
@@ -220,8 +263,8 @@ class ClusterCatalog:
 
     def is_settled(self, slots: Container[int]) -> bool:
         """Whether the other nodes know all changes to the indexes of these slots' whole databases."""
-        databases = {key[0] for edits in (self._undecided, *self._spreading) for key in edits}
-        return not any(home_of(each) in slots for each in databases)
+        unsettled = (self._undecided, *(each.edits for each in self._spreading))
+        return not any(home_of(key[0]) in slots for edits in unsettled for key in edits)
 
     def leads(self, database: int) -> bool:
         """Whether this database is whole, and this node is the primary of its slot."""
@@ -282,6 +325,7 @@ class ClusterCatalog:
             self._give_up(deposed, "another primary took over before the voters had the search indexes")
         self._release_replies()
         self._start_proposal()
+        self._start_watching_spread()
 
     @property
     def _has_lease(self) -> bool:
@@ -307,10 +351,12 @@ class ClusterCatalog:
             return catalog if followed is None else followed
 
         try:
-            await self.change(change)
-            while self._has_edits_to_propose or self._followed not in (None, followed):
+            while True:
+                await self._decide(change)
+                self._start_watching_spread()
+                if not self._has_edits_to_propose and self._followed in (None, followed):
+                    break
                 followed = self._followed
-                await self.change(change)
         except (ChangeRefused, NoMajority) as error:
             log.warning("the search indexes are not shared with the cluster yet: %s", error)
             made = {key: each for key, each in self._undecided.items() if each is not None}

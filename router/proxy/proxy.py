@@ -95,6 +95,7 @@ The limits are in router/time_limits.py and node/cluster/time_limits.py.
 5 a copy lags        node    writes: a far replica ("throttle")     it catches up, or is dropped. No timeout
                              writes: a required one is away (same)  its return, or absent_copy_ms
                              replies: quorum, fsync (gate.pyx)      the copies confirm, or an error
+                             replies: a changed index (votes.pyx)   the vote, or index_vote_ms
 6 a node is busy     node    a long request; a value on disk        its end. No timeout for what a long
                                                                     request holds at the node
 7 a rate limit       both    the user's requests exceed it          the client's turn. No timeout

@@ -8,7 +8,10 @@ import pytest
 import trio
 
 from client.resp import ErrorReply
+from gossip.register import NoMajority
+from gossip.search_register import SEARCH_REGISTER
 from node.engine.structures.whole_databases import home_of
+from node.search import cluster_catalog
 from node.search_hooks import search_service
 from tests.node.follow.clusters import ask, run, start_ours
 from tests.support.in_process import call, pipeline
@@ -16,6 +19,7 @@ from tests.support.waiting import until
 
 CREATE = "FT.CREATE i SCHEMA n NUMERIC"
 IN_WHOLE = "CLIENT PREFIX {db1}:"
+AS_ROUTER = "CLIENT SETNAME grapevine-router"
 SCRIPT = "EVAL return(redis.call(unpack(ARGV))) 1 a"
 LIBRARY = (
     "#!lua name=lib\nredis.register_function('run', function(_, words) return redis.call(unpack(words)) end)"
@@ -127,3 +131,73 @@ async def test_a_change_that_loses_a_race_is_not_acknowledged(nursery, tmp_path,
 
     assert is_unknown(result.reply, why)
     assert [search_service(node.engine).indexes.catalog for node in ours.nodes] == [winner] * 2
+
+
+async def test_a_silent_node_delays_no_reply_to_a_router(nursery, tmp_path, monkeypatch) -> None:
+    """The router's other clients wait behind that reply. A direct client may ask the silent node next."""
+    monkeypatch.setattr(cluster_catalog, "ANSWER_MS", 600_000)
+    ours = await start_ours(nursery, tmp_path, 2)
+    at = home_of(1) // 8192
+    home, catalog, is_back = ours.addresses[at], catalog_of(ours.nodes[at]), trio.Event()
+    ask_member = catalog._ask
+
+    async def ask_late(member):
+        await is_back.wait()
+        return await ask_member(member)
+
+    monkeypatch.setattr(catalog, "_ask", ask_late)
+    for lines, reply in (
+        (f"MULTI|{CREATE}|EXEC", [b"OK"]),
+        (f"{SCRIPT} FT.ALIASADD a i", b"OK"),
+        ("FLUSHDB", b"OK"),
+    ):
+        revision = catalog.revision
+        assert (await pipeline(home, AS_ROUTER, IN_WHOLE, *lines.split("|")))[-1] == reply
+        assert catalog.revision > revision, "the reply did not wait for the vote"
+        assert not catalog.is_settled([home_of(1)])
+
+    revision = catalog.revision
+    async with trio.open_nursery() as clients:
+        clients.start_soon(pipeline, home, IN_WHOLE, "MULTI", CREATE, "EXEC")
+        await until(lambda: catalog.revision > revision, "the vote")
+        assert len(catalog._held) == 1
+        is_back.set()
+    assert await pipeline(ours.addresses[1 - at], IN_WHOLE, "FT._LIST") == [b"OK", [b"i"]]
+    assert catalog.is_settled([home_of(1)])
+
+
+async def test_a_reply_does_not_wait_for_the_voters_for_ever(nursery, tmp_path, monkeypatch) -> None:
+    ours = await start_ours(nursery, tmp_path, 1, "router-timeout-ms=200")
+    catalog = catalog_of(ours.nodes[0])
+
+    async def propose(*_):
+        raise NoMajority(SEARCH_REGISTER, ours.nodes[0].service.topology.voter_set, (), {}, unknown=True)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ours.nodes[0].service, "propose", propose)
+        replies = await pipeline(ours.address, IN_WHOLE, "MULTI", CREATE, "EXEC", "PING")
+    assert is_unknown(replies[-2], "within 100 ms")
+    assert replies[-1] == b"PONG"
+
+    await until(lambda: catalog.is_settled([home_of(1)]), "a later vote")
+    assert await pipeline(ours.address, IN_WHOLE, "FT._LIST") == [b"OK", [b"i"]]
+
+
+async def test_a_lost_vote_fails_no_other_reply_of_its_connection(nursery, tmp_path) -> None:
+    ours = await start_ours(nursery, tmp_path, 1, "router-timeout-ms=200")
+    engine, catalog, large = ours.nodes[0].engine, catalog_of(ours.nodes[0]), b"v" * 300_000
+    assert await pipeline(ours.address, IN_WHOLE, f"SET large {large.decode()}") == [b"OK"] * 2
+    engine.effects.activate()
+    engine.gate.log(engine.effects.offset)  # as if the disk hung from now on
+    others = ("INCR n", "GET large", "PING")
+
+    async def commit_after_the_loss() -> None:
+        await until(lambda: b"UNKNOWN" in engine.errors_by_code, "the lost vote")
+        engine.gate.log(None)
+        ours.nodes[0].pump.interrupt()
+
+    async with catalog._changing:
+        nursery.start_soon(commit_after_the_loss)
+        replies = await pipeline(ours.address, IN_WHOLE, *others, f"{SCRIPT} {CREATE}", *others)
+    assert is_unknown(replies.pop(4), "voters")
+    assert replies == [b"OK", 1, large, b"PONG", 2, large, b"PONG"]
