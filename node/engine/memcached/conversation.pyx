@@ -35,6 +35,7 @@ from node.engine.memory.checkpoints cimport LOOKUP_WORK, begin_work, checkpoint,
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.memory.value cimport value_bytes
 from node.engine.requests.authorization cimport UNAUTHENTICATED_BYTES_MAX, disabled, must_log_in
+from node.engine.requests.held cimport Hold
 from node.engine.requests.rate_limits cimport note_taken
 from node.engine.requests.resp cimport Arrived, parser_drop_arrived, parser_restart
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES
@@ -502,7 +503,7 @@ cdef class MemcachedSession(Session):
                 return index
             note_taken(self)
             if request.quiet:
-                self.rewind(mark)
+                _drop_reply(self, mark)
             elif self.out.used_bytes > mark:
                 count_if_error(self, span_of(self.out.data + mark, self.out.used_bytes - mark))
             if self.parser.arrived.used_bytes > 0:
@@ -601,7 +602,7 @@ cdef class MemcachedSession(Session):
             self.first_key_index = 0
             mark = self.out.used_bytes
             if self.dispatch(command) == STALLED:
-                self.rewind(first_mark)  # the whole request runs again
+                _drop_reply(self, first_mark)  # the whole request runs again
                 return STALLED
             checkpoint(4 * LOOKUP_WORK)
             if self.out.used_bytes > mark and self.out.data[mark] != 86:  # not VALUE but an error
@@ -616,13 +617,11 @@ cdef class MemcachedSession(Session):
     cdef int drop_too_large(self) except -1:
         """A refused `set` deletes the old value, so that no reader takes it for the new one."""
         cdef Py_ssize_t mark = self.out.used_bytes
-        cdef Py_ssize_t held_bytes = self.holds.used_bytes
         self.shared.counters.store_too_large += 1
         if self.request.verb == VERB_SET or self.request.verb == VERB_META_SET:
             if self.run_arguments([b"del", span_bytes(self.argv[1])]) == STALLED:
                 return STALLED
-            self.rewind(mark)
-            self.holds.used_bytes = held_bytes
+            _drop_reply(self, mark)
         return ANSWERED
 
     cdef int run_asked(self) except -1:
@@ -668,7 +667,16 @@ cdef class MemcachedSession(Session):
             self.shared.flush_due_ms = 0
             self.rewind(mark)
             self.write_either(b"OK")
+        if self.out.used_bytes == mark:  # the quiet opcode of the binary protocol
+            _drop_reply(self, mark)
         return 0
+
+
+# Takes back the reply from `mark` on. Its hold must go too, or it would point into the replies that follow.
+cdef inline int _drop_reply(MemcachedSession s, Py_ssize_t mark) except -1:
+    while s.holds.used_bytes > s.hold_at and (<Hold *> (s.holds.data + s.holds.used_bytes) - 1).begin_bytes >= mark:
+        s.holds.used_bytes -= sizeof(Hold)
+    return s.rewind(mark)
 
 
 cdef int64_t expires_at(int64_t now_ms, int64_t exptime) noexcept nogil:
