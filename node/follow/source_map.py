@@ -72,7 +72,6 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
         histories=(info.get("master_replid", ""), info.get("master_replid2", "")),
         offset=int(info.get("master_repl_offset", "0")),
         backlog_from=int(info.get("repl_backlog_first_byte_offset", "1")) - 1,
-        epoch=int(info.get("grapevine_shard_epoch", "0")),
         cluster=bool(nodes),
         feeds="grapevine_follow_serving" in info,
         lineage=tuple(info.get("grapevine_follow_lineage", "").split()),
@@ -88,6 +87,8 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
     else:
         report.slots = ALL_SLOTS
         _read_replication(report, info)
+    # CLUSTER NODES adds the version of the slot map, but not in 0.12, so a deposed primary could rank first.
+    report.epoch = int(info.get("grapevine_shard_epoch", report.epoch))
     if info.get("role") != "master" or info.get("grapevine_election_state", "leading") != "leading":
         report.slots, report.primary = 0, False
     if not is_replication_id(report.histories[0]) and (report.slots or not report.peers):

@@ -126,3 +126,18 @@ def test_frames_and_node_lists_are_read_or_refused_whatever_the_damage() -> None
         with contextlib.suppress(ValueError):
             damaged = mutate(chance, nodes, nodes, [b"-", b" "]).decode("latin-1")
             assert 0 <= read_report(info, damaged, Address("h", 1)).slots <= ALL_SLOTS
+
+
+@pytest.mark.parametrize(("shard_epochs", "owner"), [((1, 2), "new"), (None, "old")])
+def test_primaries_are_ranked_by_their_shards_epoch_if_they_tell_it(shard_epochs, owner: str) -> None:
+    """Since 0.13, CLUSTER NODES adds the version of the slot map. Redis has only that epoch."""
+    source = SourceMap([])
+    for at, (host, shown) in enumerate((("old", 6), ("new", 2))):
+        info = {"role": "master", "master_replid": "a" * 40}
+        if shard_epochs:
+            info["grapevine_shard_epoch"] = str(shard_epochs[at])
+        nodes = f"{host} {host}:1@2 myself,master - 0 0 {shown} connected 0-16383"
+        source.note(Address(host, 1), read_report(info, nodes, Address(host, 1)))
+
+    source.assign(ALL_SLOTS, (), 0)
+    assert source.owners == {Address(owner, 1): ALL_SLOTS}
