@@ -4,7 +4,7 @@ It sweeps each primary with SCAN and UNLINK, as the caller's user. A failover ca
 a slot move can carry keys past a cursor. So it ends only when each primary has had the same epoch and slots
 since its last sweep began. Otherwise it sweeps that primary again.
 
-It finds the primaries with CLUSTER NODES alone, because INFO is `@dangerous`, which many users lack.
+It finds the primaries with the CLUSTER commands alone, because INFO is `@dangerous`, which many users lack.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from client.inspection.databases import enter_database, selection_of
 from client.inspection.discovery import OF_ANOTHER_CLUSTER, explain_no_answer
 from client.inspection.node_view import POLLING
 from client.resp import ErrorReply, Reply, encode_command
-from client.topology import Address, BadView, NodeFields, NodeLine, parse_nodes, split_node_line
+from client.topology import Address, BadView, NodeFields, NodeLine, parse_info, parse_nodes, split_node_line
 from gossip.slots import SLOT_COUNT, slot_of
 from node.engine.structures.whole_databases import database_of
 from router.proxy.fan_out import SLOT_BITS
@@ -88,7 +88,7 @@ class _Primary:
 
     Attributes:
         sharded: cluster mode is enabled.
-        line: its own line of CLUSTER NODES, which has its role and its epoch.
+        line: its own line of CLUSTER NODES, which has its role, with its shard's own epoch.
         moving: the slots that it imports or exports key by key.
         hidden: it is a proxy, or may be one because the user may not ask for its cluster.
         behind: a proxy's lines of CLUSTER NODES for the primaries.
@@ -130,6 +130,7 @@ class PatternDeletion:
         self._refused: dict[Address, int] = {}
         self._parts: dict[Address, float] = {}  # how far each present primary is swept
         self._member_ids: set[str] = set()  # a neighbour may take the port of a member that is down
+        self._may_ask_epoch = True  # each refusal is an entry in the node's ACL log
         self._sample_tries = SAMPLE_TRIES_MAX
         self._give_up_s = math.inf  # set by the first disturbance after some progress
 
@@ -253,7 +254,7 @@ class PatternDeletion:
         primaries: list[_Primary] = []
 
         async def describe(primary: _Primary) -> None:
-            primaries.append(await _describe(primary.address, self._member_ids))
+            primaries.append(await self._describe(primary.address))
 
         await _for_each([_Primary(line.address) for line in leading], describe)
         owned = sorted(slot for each in primaries for slot in each.slots)
@@ -262,6 +263,29 @@ class PatternDeletion:
         return sorted(
             (each for each in primaries if each.slots or each.moving), key=lambda each: each.address
         )
+
+    async def _describe(self, address: Address) -> _Primary:
+        async with connect(address) as node:
+            hello, (own, fields) = await _hello(node), await _own_line(node)
+            if is_sharded := hello[b"mode"] == b"cluster":
+                fields = await self._with_shard_epoch(node, fields)
+
+        if own.slots and own.id not in self._member_ids:
+            raise _Disturbed(f"{address}: {OF_ANOTHER_CLUSTER}")
+        if own.slots and hello[b"role"] != b"master":
+            raise _Disturbed(f"{address} does not serve its slots")
+        return _Primary(address, is_sharded, fields, _slots_in(own.slots), frozenset(map(int, fields.moving)))
+
+    async def _with_shard_epoch(self, node: Connection, line: NodeFields) -> NodeFields:
+        """The line's own epoch also rises when slots move between other shards. It only costs more sweeps."""
+        if not self._may_ask_epoch:
+            return line
+
+        reply = await node.request("CLUSTER", "INFO")
+        if isinstance(reply, ErrorReply) and reply.code in _FINAL_ERRORS:
+            self._may_ask_epoch = False
+            return line
+        return line._replace(epoch=parse_info(reply, node.address).get("cluster_shard_epoch", line.epoch))
 
     def _recognize(self, seed: Address, listed_ids: set[str]) -> None:
         """Learns the members that a seed lists. Raises _Disturbed if earlier seeds listed none of them."""
@@ -321,7 +345,8 @@ class PatternDeletion:
             while True:
                 cursor, keys = await self._scan(node, primary, cursor)
                 if primary.sharded and is_unchanged:
-                    is_unchanged = (await _own_line(node))[1] == primary.line
+                    _, line = await _own_line(node)
+                    is_unchanged = await self._with_shard_epoch(node, line) == primary.line
                 if keys:
                     await self._unlink(node, primary, prefix, keys)
                 self._report(self.outcome())
@@ -376,17 +401,6 @@ async def _for_each(primaries: Iterable[_Primary], work: Callable[[_Primary], Aw
             nursery.start_soon(run, primary)
     if errors:
         raise errors[0]
-
-
-async def _describe(address: Address, member_ids: set[str]) -> _Primary:
-    async with connect(address) as node:
-        hello, (own, fields) = await _hello(node), await _own_line(node)
-    if own.slots and own.id not in member_ids:
-        raise _Disturbed(f"{address}: {OF_ANOTHER_CLUSTER}")
-    if own.slots and hello[b"role"] != b"master":
-        raise _Disturbed(f"{address} does not serve its slots")
-    moving = frozenset(map(int, fields.moving))
-    return _Primary(address, hello[b"mode"] == b"cluster", fields, _slots_in(own.slots), moving)
 
 
 async def _own_line(node: Connection) -> tuple[NodeLine, NodeFields]:

@@ -226,6 +226,7 @@ def info_fields(
     yield "total_cluster_links_buffer_limit_exceeded", 0
 
     yield "cluster_id", topology.cluster_id
+    yield "cluster_shard_epoch", 0 if mine is None else mine.epoch  # only a new primary raises this one
     yield "cluster_voters", len(topology.voter_set.voters)  # joining ones cannot stand in for these yet
     if topology.wish is not None:
         yield "cluster_shape_shards", topology.wish.shape.shards

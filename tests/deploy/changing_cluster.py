@@ -45,6 +45,7 @@ class ChangingCluster:
     def __init__(self, keys) -> None:
         self.members = [Member("a" * 40, blocks={0, 1}), Member("b" * 40, blocks={2, 3})]
         self.moving: dict[int, tuple[Member, Member]] = {}
+        self.slots_version = 0
         self.before = lambda _member, _words: None
         for key in keys:
             self.owner(slot(key)).keys.add(key)
@@ -80,6 +81,7 @@ class ChangingCluster:
         source.blocks.remove(block)
         target.keys |= moved
         target.blocks.add(block)
+        self.slots_version += 1
 
     def move_key(self, key: str) -> None:
         source, target = self.moving[slot(key)]
@@ -90,7 +92,7 @@ class ChangingCluster:
     def _line(self, member: Member, asked: Member) -> str:
         flags = "myself," * (member is asked) + ("slave" if member.follows else "master")
         words = [member.id, f"{member.address}@1", flags + ",fail" * member.is_dead, member.follows or "-"]
-        words += ["0 0", str(member.epoch), "connected"]
+        words += ["0 0", str(member.epoch + self.slots_version), "connected"]
         words += [f"{each * BLOCK_SLOTS}-{(each + 1) * BLOCK_SLOTS - 1}" for each in sorted(member.blocks)]
         for number, (source, target) in self.moving.items() if member is asked else ():
             words += [f"[{number}->-{target.id}]"] * (member is source)
@@ -110,6 +112,8 @@ class ChangingCluster:
                 return {"mode": "cluster", "role": "replica" if member.follows else "master"}
             case ["CLUSTER", "NODES"]:
                 return "\n".join(self._line(each, member) for each in self.members)
+            case ["CLUSTER", "INFO"]:
+                return f"cluster_shard_epoch:{member.epoch}"
             case ["SCAN", cursor, "COUNT", _, "MATCH", pattern]:  # one slot with keys at a time
                 slots = sorted({slot(key) for key in member.keys if slot(key) >= int(cursor) >> SLOT_BITS})
                 found = [key for key in sorted(member.keys) if slots and slot(key) == slots[0]]

@@ -122,6 +122,32 @@ async def test_a_calm_cluster_is_swept_once_with_one_audit_line(nursery):
     assert not any(requests(each, "SCAN") for each in bystanders)
 
 
+@pytest.mark.parametrize(
+    ("info", "sweeps"),
+    [
+        pytest.param(None, 1, id="the shard's own epoch"),
+        pytest.param(ErrorReply("NOPERM no permissions to run the command"), 2, id="a user who may not ask"),
+        pytest.param("cluster_state:ok", 2, id="a server that does not tell"),
+    ],
+)
+async def test_a_move_between_other_shards_repeats_no_sweep(nursery, info, sweeps):
+    cluster = ChangingCluster(OLD | KEPT)
+    bystander, source = cluster.members
+    target = cluster.add()
+    seed = await cluster.start(nursery)
+
+    def before(member, words):
+        if member is bystander and words[0] == "SCAN" and not target.blocks:
+            cluster.move_block(min(source.blocks), target)
+        return info if words == ["CLUSTER", "INFO"] else None
+
+    cluster.before = before
+    await Watched().delete(seed)
+    assert (cluster.keys(), len(requests(bystander, "SCAN 0 "))) == (KEPT, sweeps)
+    if isinstance(info, ErrorReply):
+        assert len(requests(bystander, "CLUSTER INFO")) <= 1, "each refusal is a line in the ACL log"
+
+
 async def test_only_a_shard_that_has_changed_is_swept_again_and_counted_once(nursery):
     cluster, deletion = ChangingCluster(OLD | KEPT), Watched()
     first, second = cluster.members

@@ -171,6 +171,7 @@ def test_the_epoch_of_a_primary_and_its_replica_rises_when_they_gain_slots(me: s
         info = dict(info_fields(seen, me, ok=True, messages_sent=0, messages_received=0))
         listed = int(rows(nodes_text(seen, me, {}))[me][5])
         assert info["cluster_my_epoch"] == info["cluster_current_epoch"] == listed
+        assert info["cluster_shard_epoch"] == seen.shards["s"].epoch < listed
         return listed
 
     assert epoch(topology(ranges=((0, 300, "s"),), slots_version=8)) > epoch(topology(slots_version=7))
