@@ -5,6 +5,9 @@ and each attempt takes a timeout. Their names still lead to them.
 
 But caches keep a name's former address for a while. Until that is over, clients get the pod's address, and
 the pod is not ready. So a rollout or a drain goes on only when clients can find every node by its name.
+
+Only the state file tells the former address. A pod without one waits for DNS alone, because it is usually
+new, and each new cluster and each added node would otherwise start 30 s later.
 """
 
 from __future__ import annotations
