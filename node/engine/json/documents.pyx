@@ -273,6 +273,7 @@ def with_type_mark(bytes text not None, int kind):
 cdef class PathReader:
     """Reads one path from stored documents, without expiring a key or counting an access.
 
+    The path means what it did in release 0.12. An index does not record which release defined it, and all members must agree.
     Each method returns None if the key is missing, has another type, or the path matches nothing.
 
     Raises:
@@ -285,6 +286,7 @@ cdef class PathReader:
     def __cinit__(self, bytes path not None, bint marks_types=False):
         self.marks_types = marks_types
         self.path = Path()
+        self.path.is_replayed = True
         self.path.compile(span_of(<const char *> path, len(path)))
 
     # The first match, or NULL.

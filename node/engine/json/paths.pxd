@@ -28,7 +28,7 @@ cdef bint values_equal(const uint8_t *left, const uint8_t *right, bint typed) ex
 
 @cython.final
 cdef class Path:
-    cdef bint is_replayed  # it comes from a stream or a log, and means what it did in release 0.12 (replay.pyx)
+    cdef bint is_replayed  # it comes from a stream, a log or a search, and means what it did in release 0.12 (replay.pyx)
     cdef bint legacy  # see is_jsonpath
     cdef int first  # the first step, as an index into `ops`; 0: the path is the root
     cdef int last

@@ -666,7 +666,8 @@ cdef class Path:
         self.count = self.frames.used_bytes = self.matches.used_bytes = 0
         self.work_left = WORK_MIN + WORK_PER_BYTE * <int64_t> len_bytes
         _forget_seen(self)
-        if purpose != READ and (self.descents > 1 or self.may_repeat):
+        cdef bint matches_once = purpose != READ or (self.is_replayed and self.descents > 0)
+        if matches_once and (self.descents > 1 or self.may_repeat):
             count_peak(self.memory, &self.counted_bytes, len_bytes // 8)
             self.seen = <uint8_t *> calloc(<size_t> len_bytes // 8 + 1, 1)
             if self.seen == NULL:

@@ -290,6 +290,7 @@ def _texts(Pin large, bytes small, tuple paths, bint marks_types, int64_t room_b
     cdef const uint8_t *document = span_in(small).at if large.block == NULL else value_bytes(large.block)
     cdef const uint8_t *value
     cdef Span found
+    r.path.is_replayed = True  # as in PathReader
     texts = []
     for path in paths:
         r.path.compile(span_in(path))

@@ -111,3 +111,27 @@ def test_empty_input_gives_no_rows(shop, query):
 
 def test_a_string_may_begin_with_the_mark():
     assert (typed(b"\xff\xffnull"), typed(b"\xffolder")) == (b"\xffnull", b"\xffolder")
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "$[?(@.active==true)].name",
+        "$..[?(@.active==true)].name",
+        "$.pets[*][?(@.age!=1)].name",
+        "$.owners[*,*][?(@.active)].name",
+        "$name",
+    ],
+)
+def test_the_path_of_an_index_means_what_it_did_in_0_12(shop, path):
+    send, _ = shop
+    pets = [{"name": "bob"}, {"name": "ann", "age": 2}]
+    owners = {"first": {"name": "bob"}, "second": {"name": "ann", "active": True}}
+    send(f"FT.CREATE old ON JSON PREFIX 1 old: SCHEMA {path} AS name TAG")
+    send(f"JSON.SET old:1 $ '{json.dumps({'active': True, 'name': 'ann', 'pets': pets, 'owners': owners})}'")
+    try:
+        assert send("FT.SEARCH old @name:{ann} RETURN 1 name") == [1, "old:1", ["name", "ann"]]
+        assert send("FT.SEARCH old @name:{bob}") == [0]
+    finally:
+        send("FT.DROPINDEX old")
+        send("DEL old:1")
