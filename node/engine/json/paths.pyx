@@ -232,7 +232,8 @@ cdef bint _are_single(Path p, int step) noexcept:
 
 # The manual of release 0.12 gave `[*,*][?(...)]` for an object's members. Now it would test their members, and delete the wrong ones.
 cdef int _refuse_old_member_filter(Path p, Op *step, Op *following) except -1:
-    if following.kind == FILTER and step.kind == WILDCARD and _op(p, step.other).kind == WILDCARD:
+    cdef Op *second = _op(p, step.other)
+    if step.kind == WILDCARD and second.kind == WILDCARD and second.other == 0 and following.kind == FILTER:
         _refuse("ERR a filter cannot follow [*,*]. It tests an object's members by itself, as in $.users[?(!@.active)]")
     return 0
 
