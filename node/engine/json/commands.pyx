@@ -6,23 +6,22 @@ The writes of a stream or a log have valkey-json's meaning (replay.pyx), except 
 
 from libc.math cimport isinf
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uintptr_t
-from libc.stdlib cimport qsort
 
 from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.entries cimport lift_guard, require_fit
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE
 from node.engine.json.documents cimport put_block, put_document
 from node.engine.json.stored cimport block_of, document_of
-from node.engine.json.edits cimport Editor, Piece, element_at
+from node.engine.json.edits cimport Editor, Piece, element_at, from_start, kept_by_trim
 from node.engine.json.effects cimport (
-    AS_COMMAND, AS_REMOVAL, AS_RESULT, commit_and_replicate, replicate_deletion, replicate_document, replicate_stored,
-    writes_effects,
+    AS_COMMAND, AS_REMOVAL, AS_RESULT, AS_TRIM, commit_and_replicate, draft_triple, fill_values, replicate_deletion,
+    replicate_document, replicate_effects, replicate_stored, writes_effects,
 )
 from node.engine.json.layout cimport (
     ARRAY, BOOLEAN, DOCUMENT_BYTES_MAX, HEAD_BYTES_MAX, NULL_KIND, NUMBER, OBJECT, STRING, TAG_FALSE, TAG_NULL, TAG_TRUE,
     after, content_of, count_of, kind_of, skip, write_head,
 )
-from node.engine.json.paths cimport ABSENT, READ, UPDATE, UPSERT, Match, match_at, values_equal
+from node.engine.json.paths cimport ABSENT, READ, UPDATE, UPSERT, Match, match_at, sort_matches, values_equal
 from node.engine.json.replay cimport calculate_matches, clear_matches, merge_matches, remove_matches, trim_matches
 from node.engine.json.request cimport (
     NO_PATH, Request, begin_get, count_texts, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse,
@@ -231,8 +230,21 @@ cdef int _each(Session s, Request r, int kind, action_fn action) except -1:
     return _refuse_legacy(kind) if r.path.legacy and not found else 0
 
 
+# Drops the matches of other kinds, so that they get no effects.
+cdef int _keep_kind(Request r, int kind) except -1:
+    cdef Py_ssize_t index, kept = 0
+    for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
+        if kind_of(r.document + match_at(r.path, index).at) == kind:
+            match_at(r.path, kept)[0] = match_at(r.path, index)[0]
+            kept += 1
+    r.path.count = kept
+    return 0
+
+
 cdef int _edit_each(Session s, Request r, int kind, action_fn action) except -1:
     _each(s, r, kind, action)
+    _keep_kind(r, kind)
     return _commit(s, r, AS_COMMAND)
 
 
@@ -425,23 +437,46 @@ cdef int _set(Session s, Request r) except -1:
     return _commit(s, r, AS_COMMAND)
 
 
-# Replicates each document of a JSON.MSET as a whole.
-cdef int _replicate_copies(Session s, Request r, dict copies) except -1:
+# `drafts` has the effects for each key of a JSON.MSET, or None if its document must travel as a whole.
+cdef int _replicate_copies(Session s, Request r, dict copies, dict drafts) except -1:
     cdef bytes name, copy
     cdef bint begun = len(copies) > 1 and begin_effects(s)
     try:
         for name, copy in copies.items():
-            r.key = s.keyspace.locate(span_in(name))
-            replicate_stored(s, r, &r.key, span_in(copy).at)
+            if drafts[name] is None:
+                r.key = s.keyspace.locate(span_in(name))
+                replicate_stored(s, r, &r.key, span_in(copy).at)
+            else:
+                replicate_effects(s, drafts[name])
     finally:
         if begun:
             s.close_transaction_effects()
     return 0
 
 
+# Applies the plan for the triple at argv[index] to the key's copy, and adds its effects to `drafts`.
+cdef int _edit_copy(Session s, Request r, int index, dict copies, dict drafts) except -1:
+    cdef bytes name = span_bytes(s.argv[index])
+    cdef list effects = None
+    if writes_effects(s, r) and drafts.setdefault(name, []) is not None:
+        effects = draft_triple(s, r, index)
+
+    checkpoint(r.editor.new_bytes)
+    r.memory.add(r.editor.new_bytes - len(copies.get(name, b"")))
+    buf_reserve(&r.parser.out, r.editor.new_bytes)
+    r.editor.apply(r.document, r.parser.out.data)
+    copies[name] = span_bytes(span_of(r.parser.out.data, r.editor.new_bytes))
+
+    if effects is not None and fill_values(r, effects, r.parser.out.data):
+        drafts[name] += effects
+    else:
+        drafts[name] = None
+    return 0
+
+
 # Works on copies of the documents, so that an error in any triple changes nothing.
 cdef int _mset(Session s, Request r) except -1:
-    cdef dict copies = {}, expiries = {}, freed_bytes = {}
+    cdef dict copies = {}, expiries = {}, freed_bytes = {}, drafts = {}
     cdef bytes name, copy
     cdef Heap *heap = s.keyspace.store.heap
     cdef size_t need_bytes = 0
@@ -455,12 +490,14 @@ cdef int _mset(Session s, Request r) except -1:
             refuse(NOT_AT_ROOT)
         if name in copies:
             r.document = span_in(copies[name]).at
+            is_portable = False  # in RedisJSON, a path does not see the earlier triples
         elif r.entry != NULL and block_of(r.entry) == NULL:  # a large document is freed only later
             freed_bytes[name] = KEY_OVERHEAD_BYTES + len(name) + document_of(r.entry).len_bytes
         _parse(s, r, index + 2, 1)
         if r.path.first == 0:
             r.memory.add(r.parser.out.used_bytes)
             copies[name], expiries[name] = span_bytes(_filled(&r.parser.out)), _root_expiry(r)
+            drafts[name] = None
             is_portable &= expiries[name] == EXPIRY_NONE
             continue
         _select(r, UPSERT)
@@ -468,11 +505,7 @@ cdef int _mset(Session s, Request r) except -1:
         is_portable &= r.path.is_portable and r.path.count > 0
         _upsert(r, False)
         if _plan(s, r):
-            checkpoint(r.editor.new_bytes)
-            r.memory.add(r.editor.new_bytes - len(copies.get(name, b"")))
-            buf_reserve(&r.parser.out, r.editor.new_bytes)
-            r.editor.apply(r.document, r.parser.out.data)
-            copies[name] = span_bytes(span_of(r.parser.out.data, r.editor.new_bytes))
+            _edit_copy(s, r, index, copies, drafts)
     for name, copy in copies.items():
         r.key = s.keyspace.locate(span_in(name))
         require_fit(s.keyspace, s.database, &r.key, len(copy), 0)
@@ -486,21 +519,14 @@ cdef int _mset(Session s, Request r) except -1:
         r.key = s.keyspace.locate(span_in(name))
         put_document(s.keyspace, s.database, &r.key, span_in(copy), expiries.get(name, EXPIRY_KEEP))
         s.changed(1)
-    return _replicate_copies(s, r, copies) if writes_effects(s, r) and (r.parser.has_respelled or not is_portable) else 0
-
-
-cdef int _by_position(const void *one, const void *other) noexcept nogil:
-    cdef const Match *a = <const Match *> one
-    cdef const Match *b = <const Match *> other
-    return a.start - b.start or b.parent - a.parent
+    return _replicate_copies(s, r, copies, drafts) if writes_effects(s, r) and (r.parser.has_respelled or not is_portable) else 0
 
 
 # Drops the matches that lie within another match, and sorts the rest by position.
 cdef int _keep_outermost(Request r) except -1:
     cdef Py_ssize_t index, kept = 0, start = 0, end = 0
     cdef Match *match
-    if r.path.count > 1:
-        qsort(match_at(r.path, 0), <size_t> r.path.count, sizeof(Match), _by_position)
+    sort_matches(r.path)
 
     for index in range(r.path.count):
         checkpoint(ITEM_WORK)
@@ -601,8 +627,12 @@ cdef int _clear(Session s, Request r) except -1:
         else:
             continue
         r.editor.replace(match, r.editor.since(mark))
+        match_at(r.path, count)[0] = match[0]
         count += 1
     s.reply_int64(count)
+
+    r.path.count = count  # only what was cleared gets an effect
+    _keep_outermost(r)
     return _commit(s, r, AS_RESULT)
 
 
@@ -660,6 +690,7 @@ cdef int _arithmetic(Session s, Request r) except -1:
     elif not typed:
         r.printer.close(c']', True)
         s.reply_bulk(_filled(&r.printer.out))
+    _keep_kind(r, NUMBER)
     return _commit(s, r, AS_RESULT)
 
 
@@ -694,11 +725,6 @@ cdef int _strappend(Session s, Request r) except -1:
 
 
 # --- arrays ----------------------------------------------------------------------------------------------
-
-# A negative index counts from the end, and stops at the first element.
-cdef inline int64_t _from_start(int64_t index, int64_t count) noexcept:
-    return max(index + count, 0) if index < 0 else index
-
 
 cdef int _insert_at(Session s, Request r, const Match *match, const uint8_t *at) except -1:
     _check_depth(r, match.depth + 1)
@@ -739,7 +765,7 @@ cdef int _pop_one(Session s, Request r, const Match *match, const uint8_t *array
     cdef int64_t count = count_of(array)
     if count == 0:
         return s.reply_null()
-    cdef const uint8_t *element = element_at(array, min(_from_start(r.start, count), count - 1))
+    cdef const uint8_t *element = element_at(array, min(from_start(r.start, count), count - 1))
     r.editor.splice(match.at, element, after(element), Piece(0, 0), -1)
     return _reply_text(s, r, element)
 
@@ -753,8 +779,8 @@ cdef int _arrpop(Session s, Request r) except -1:
 
 
 cdef int _trim_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
-    cdef int64_t count = count_of(array)
-    cdef int64_t end = min(_from_start(r.stop, count), count - 1) + 1, start = min(_from_start(r.start, count), end)
+    cdef int64_t start, end
+    start, end = kept_by_trim(array, r.start, r.stop)
     r.editor.trim(match, start, end)
     return s.reply_int64(end - start)
 
@@ -766,14 +792,15 @@ cdef int _arrtrim(Session s, Request r) except -1:
         trim_matches(r)
     else:
         _each(s, r, ARRAY, _trim_one)
-    return _commit(s, r, AS_COMMAND if r.stop == -1 or min(r.start, r.stop) >= 0 else AS_RESULT)
+    _keep_kind(r, ARRAY)
+    return _commit(s, r, AS_COMMAND if r.stop == -1 or min(r.start, r.stop) >= 0 else AS_TRIM)
 
 
 cdef int _index_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
     cdef int64_t index, count = count_of(array)
     cdef const uint8_t *element = content_of(array).at
-    cdef int64_t start = min(_from_start(r.start, count), count - 1)
-    for index in range(count if r.stop == 0 else min(_from_start(r.stop, count), count)):
+    cdef int64_t start = min(from_start(r.start, count), count - 1)
+    for index in range(count if r.stop == 0 else min(from_start(r.stop, count), count)):
         checkpoint(ITEM_WORK)
         if index >= start and values_equal(element, r.operand, True):
             return s.reply_int64(index)

@@ -21,6 +21,13 @@ cdef struct Splice:
 
 
 cdef const uint8_t *element_at(const uint8_t *array, int64_t index) noexcept  # the array's end if `index` is its length
+# The elements that a client's JSON.ARRTRIM keeps: the first, and the one after the last.
+cdef (int64_t, int64_t) kept_by_trim(const uint8_t *array, int64_t start, int64_t stop) noexcept
+
+
+# A negative index counts from the end, and stops at the first element.
+cdef inline int64_t from_start(int64_t index, int64_t count) noexcept:
+    return max(index + count, 0) if index < 0 else index
 
 
 @cython.final

@@ -25,6 +25,11 @@ cdef const uint8_t *element_at(const uint8_t *array, int64_t index) noexcept:
     return after(array) if index == count_of(array) else skip(content_of(array).at, index)
 
 
+cdef (int64_t, int64_t) kept_by_trim(const uint8_t *array, int64_t start, int64_t stop) noexcept:
+    cdef int64_t count = count_of(array), end = min(from_start(stop, count), count - 1) + 1
+    return min(from_start(start, count), end), end
+
+
 cdef inline Splice *_end_of(Buf *splices) noexcept:
     return <Splice *> (splices.data + splices.used_bytes)
 

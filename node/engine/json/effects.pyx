@@ -1,8 +1,10 @@
 """Replicates JSON writes in a form that all servers read alike.
 
 RedisJSON and valkey-json disagree on filters, on numbers, and on what a write does to the key's expiry. A replica may follow
-either (replay.pyx). So a write travels as its command only if both agree on it. Otherwise it travels as a JSON.SET of the
-smallest value that holds all its changes.
+either (replay.pyx). So a write travels as its command only if both agree on it. Otherwise each match gets an effect with a
+path of names and indexes. If a JSON.SET of the value around all matches costs less, that travels instead.
+
+An effect is drafted as a list of words while the old document still exists. A JSON.SET may lack its value until the edit is done.
 """
 
 from libc.stdint cimport INT32_MAX, int32_t, int64_t
@@ -12,8 +14,9 @@ from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.keyspace cimport EXPIRY_NONE
 from node.engine.data.tag_metadata cimport as_word, tag_meta_text
 from node.engine.json.documents cimport apply_edits
+from node.engine.json.edits cimport kept_by_trim
 from node.engine.json.layout cimport ARRAY, OBJECT, after, content_of, kind_of, skip
-from node.engine.json.paths cimport ABSENT, READ, Match, match_at
+from node.engine.json.paths cimport ABSENT, READ, Match, match_at, sort_matches
 from node.engine.json.request cimport print_value, span_in
 from node.engine.json.stored cimport document_of
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint
@@ -23,10 +26,14 @@ from node.engine.structures.effects cimport Effects
 
 cdef enum:
     PATH_BYTES_MAX = 4096  # a longer path ends at a container further out
+    # A replica walks and moves the document for each effect. Doing that this often takes about as long as parsing it once.
+    EDITS_PER_PARSE = 128
 
 
 # Whether the name can stand in quotes as it is. Servers read escapes in a path differently.
-cdef bint _needs_no_escape(Span name) noexcept:
+cdef bint _fits_in_path(Span name) noexcept:
+    if name.len_bytes > PATH_BYTES_MAX:
+        return False
     return memchr(name.at, c'"', <size_t> name.len_bytes) == NULL and memchr(name.at, c'\\', <size_t> name.len_bytes) == NULL
 
 
@@ -46,7 +53,7 @@ cdef bytes _path_around(const uint8_t *document, int32_t first, int32_t last, in
 
         if skip(item, 1 + is_object) <= document + last or len(path) > PATH_BYTES_MAX:
             break
-        if is_object and (content_of(item).len_bytes > PATH_BYTES_MAX or not _needs_no_escape(content_of(item))):
+        if is_object and not _fits_in_path(content_of(item)):
             break
         path += b'["%b"]' % span_bytes(content_of(item)) if is_object else b"[%d]" % index
         value = after(item) if is_object else item
@@ -67,6 +74,112 @@ cdef bytes _path_around_matches(Request r, bint of_parents, int32_t *found):
         first, last = min(first, at), max(last, at)
     return _path_around(r.document, first, last, found)
 
+
+# None: no path leads to the match on all servers.
+cdef bytes _path_to(Request r, const Match *match):
+    cdef int32_t found, at = match.parent if match.at == ABSENT else match.at
+    cdef bytes path = _path_around(r.document, at, at, &found)
+    if found != at:
+        return None
+    if match.at != ABSENT:
+        return path
+
+    cdef Span name = content_of(r.path.last_name())
+    return path + b'["%b"]' % span_bytes(name) if _fits_in_path(name) else None
+
+
+cdef Span _text_of(Request r, const uint8_t *value) except *:
+    r.printer.reset()
+    print_value(r, value)
+    return span_of(r.printer.out.data, r.printer.out.used_bytes)
+
+
+# --- drafting --------------------------------------------------------------------------------------------
+
+# None: the match can have no effect of its own.
+cdef list _draft_match(Request r, list command, int way, const Match *match):
+    cdef bytes path = _path_to(r, match)
+    cdef int64_t start, end
+    if path is None:
+        return None
+    if way == AS_TRIM:
+        start, end = kept_by_trim(r.document + match.at, r.start, r.stop)
+        return [*command[:2], path, b"%d" % start, b"%d" % (end - 1)] if start < end else [*command[:2], path, b"1", b"0"]
+    if match.parent == ABSENT:  # a JSON.SET at the root needs the key's expiry and tags
+        return None
+    return [b"JSON.SET", command[1], path] if way == AS_RESULT else [*command[:2], path, *command[3:]]
+
+
+cdef int64_t _bytes_of(list words) except -1:
+    return sum([len(word) for word in words])
+
+
+# The last match goes first, so that no effect shifts the indexes of a later one. None: several cost more than `room_bytes`.
+cdef list _draft_matches(Request r, list command, int way, int64_t room_bytes):
+    cdef list effects = []
+    cdef Py_ssize_t index
+    room_bytes -= (r.path.count - 1) * r.editor.old_bytes // EDITS_PER_PARSE
+    if room_bytes < 0:
+        return None
+
+    sort_matches(r.path)
+    for index in reversed(range(r.path.count)):
+        words = _draft_match(r, command, way, match_at(r.path, index))
+        if words is None:
+            return None
+        room_bytes -= _bytes_of(words)
+        if room_bytes < 0 and r.path.count > 1:
+            return None
+        effects.append(words)
+    return effects
+
+
+cdef inline bint _keeps_path(Request r, int way) noexcept:
+    return r.path.is_portable and (way == AS_COMMAND or way == AS_REMOVAL)
+
+
+# The effects of r.editor's plan.
+cdef list _draft(Request r, list command, int way):
+    cdef int32_t found
+    if _keeps_path(r, way):
+        return [command]
+
+    cdef list enclosing = [b"JSON.SET", command[1], _path_around_matches(r, way == AS_REMOVAL, &found)]
+    cdef int64_t value_bytes = after(r.document + found) - (r.document + found) + r.editor.new_bytes - r.editor.old_bytes
+    return _draft_matches(r, command, way, _bytes_of(enclosing) + value_bytes) or [enclosing]
+
+
+# The command with its values as they are stored.
+cdef list _stored_command(Session s, Request r):
+    cdef list words = s.arguments()
+    cdef const uint8_t *value = r.operand
+    cdef int index
+    if r.parser.has_respelled:
+        for index in range(r.value_index, r.value_index + r.value_count):
+            words[index], value = span_bytes(_text_of(r, value)), after(value)
+    return words
+
+
+cdef list draft_triple(Session s, Request r, int index):
+    cdef Span text = _text_of(r, r.operand) if r.parser.has_respelled else s.argv[index + 2]
+    return _draft(r, [b"JSON.SET", span_bytes(s.argv[index]), span_bytes(s.argv[index + 1]), span_bytes(text)], AS_COMMAND)
+
+
+cdef bint fill_values(Request r, list effects, const uint8_t *document) except -1:
+    cdef list words
+    for words in effects:
+        if len(words) > 3 or words[0] != b"JSON.SET":
+            continue
+        if words[2] == b"$":
+            return False
+        r.path.compile(span_in(words[2]))
+        r.path.select(document, READ)
+        words.append(span_bytes(_text_of(r, document + match_at(r.path, 0).at)))
+        r.memory.add(len(words[3]))
+    return True
+
+
+# --- sending ---------------------------------------------------------------------------------------------
 
 # A stream's session writes no effects, so those for a followed RedisJSON go past it.
 cdef Effects _begin(Session s, int argc):
@@ -114,60 +227,35 @@ cdef int replicate_document(Session s, Key *key, Span text) except -1:
     return 0
 
 
-cdef Span _text_of(Request r, const uint8_t *value) except *:
-    r.memory.never_refused = True  # the write has happened
-    r.printer.reset()
-    print_value(r, value)
-    return span_of(r.printer.out.data, r.printer.out.used_bytes)
-
-
 cdef int replicate_stored(Session s, Request r, Key *key, const uint8_t *document) except -1:
+    r.memory.never_refused = True  # the write has happened
     return replicate_document(s, key, _text_of(r, document))
 
 
-cdef int _replicate_result(Session s, Request r, bytes path) except -1:
-    cdef const uint8_t *document = document_of(s.keyspace.find(s.database, &r.key)).at
-    if path == b"$":
-        return replicate_stored(s, r, &r.key, document)
-
-    r.memory.never_refused = True
-    r.path.compile(span_in(path))
-    r.path.select(document, READ)
-    return _effect_set(s, &r.key, span_in(path), _text_of(r, document + match_at(r.path, 0).at))
-
-
-# The command with its values as they are stored, and with another path unless that is None.
-cdef int _replicate_command(Session s, Request r, bytes path) except -1:
-    cdef list words = s.arguments()
-    cdef const uint8_t *value = r.operand
-    cdef int index
-    if path is not None:
-        words[2] = path
-    if r.parser.has_respelled:
-        for index in range(r.value_index, r.value_index + r.value_count):
-            words[index], value = span_bytes(_text_of(r, value)), after(value)
-
-    cdef Effects effects = _begin(s, s.argc)
-    for word in words:
-        effects.arg(span_in(word))
+cdef int replicate_effects(Session s, list drafts) except -1:
+    cdef bint begun = len(drafts) > 1 and begin_effects(s)
+    cdef Effects effects
+    try:
+        for words in drafts:
+            effects = _begin(s, len(words))
+            for word in words:
+                effects.arg(span_in(word))
+    finally:
+        if begun:
+            s.close_transaction_effects()
     return 0
 
 
 cdef int commit_and_replicate(Session s, Request r, int way) except -1:
-    cdef bytes path = None
-    cdef bint keeps_command = False
-    cdef int32_t found = ABSENT
-    if writes_effects(s, r) and (way == AS_RESULT or not r.path.is_portable):
-        if way != AS_RESULT and r.path.count == 1:
-            path = _path_around_matches(r, False, &found)
-            keeps_command = found == match_at(r.path, 0).at
-        if not keeps_command:
-            path = _path_around_matches(r, way == AS_REMOVAL, &found)
+    cdef list effects = None
+    if writes_effects(s, r) and (not _keeps_path(r, way) or r.parser.has_respelled or s.apply_stream):
+        effects = _draft(r, _stored_command(s, r), way)
 
     apply_edits(s.keyspace, s.database, &r.key, r.entry, r.editor)
     s.changed(1)
-    if path is not None and not keeps_command:
-        return _replicate_result(s, r, path)
-    if writes_effects(s, r) and (keeps_command or r.parser.has_respelled or s.apply_stream):
-        return _replicate_command(s, r, path)
-    return 0
+    if effects is None:
+        return 0
+
+    r.memory.never_refused = True  # the write has happened
+    cdef const uint8_t *document = document_of(s.keyspace.find(s.database, &r.key)).at
+    return replicate_effects(s, effects) if fill_values(r, effects, document) else replicate_stored(s, r, &r.key, document)

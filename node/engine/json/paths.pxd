@@ -62,6 +62,9 @@ cdef class Path:
     cdef const uint8_t *last_name(self) noexcept  # the path's last member name, in stored form
 
 
+cdef void sort_matches(Path path) noexcept  # by their position in the document
+
+
 # False: it is a legacy path, which may start with a name such as $ref.
 cdef inline bint is_jsonpath(Span text) noexcept:
     return text.len_bytes > 0 and text.at[0] == c'$' and (text.len_bytes == 1 or text.at[1] in b".[")

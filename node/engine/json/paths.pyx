@@ -9,7 +9,7 @@ anything but an array tests that value itself; `[*][?(...)]` is `[?(...)]`; and 
 
 cimport cython
 from libc.stdint cimport INT64_MAX
-from libc.stdlib cimport calloc, free
+from libc.stdlib cimport calloc, free, qsort
 from libc.string cimport memcmp, memset
 
 from node.engine.json.layout cimport ARRAY, NUMBER, NUMBER_BYTES_MAX, OBJECT, STRING, TAG_ARRAY, after, content_of, count_of, kind_of, skip
@@ -696,6 +696,17 @@ cdef class Path:
 
     cdef const uint8_t *last_name(self) noexcept:
         return self.literals.out.data + _op(self, self.last).literal
+
+
+cdef int _by_position(const void *one, const void *other) noexcept nogil:
+    cdef const Match *a = <const Match *> one
+    cdef const Match *b = <const Match *> other
+    return a.start - b.start or b.parent - a.parent
+
+
+cdef void sort_matches(Path path) noexcept:
+    if path.count > 1:
+        qsort(match_at(path, 0), <size_t> path.count, sizeof(Match), _by_position)
 
 
 cdef inline void _forget_seen(Path p) noexcept:

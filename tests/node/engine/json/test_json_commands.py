@@ -309,6 +309,44 @@ def test_replicas_get_a_form_that_both_modules_read_alike(ours: Ours, line: str,
     assert stream_of(ours, line) == requests(effects)
 
 
+# Each line has a write to a large document, and its effects.
+SMALL_EFFECTS = """
+MSET k $.price 9.90 => SET k $.price 9.9
+MSET k $.*.n 2 k $.new 1 => SET k $["z"]["n"] 2; SET k $["a"]["n"] 2; SET k $.new 1
+MSET k $.new {} k $.new.n 1 => SET k $.new {}; SET k $.new.n 1
+MSET k $.items[0].* 0 => SET k $["items"][0] {"id":0,"t":0}
+NUMINCRBY k $.*.n 1 => SET k $["z"]["n"] 2; SET k $["a"]["n"] 2
+NUMINCRBY k $.* 1 => SET k $["price"] 2
+CLEAR k $['z','a'].. => SET k $["z"] {}; SET k $["a"] {}
+DEL k $.items[0:2] => DEL k $["items"][1]; DEL k $["items"][0]
+MERGE k $.new {"a":null} => SET k $["new"] {"a":null}
+ARRTRIM k $.items 0 -2 => ARRTRIM k $["items"] 0 998
+ARRTRIM k $.* -1 0 => ARRTRIM k $["items"] 1 0
+ARRINSERT k $..* 0 1.50 => ARRINSERT k $["z"]["list"] 0 1.5; ARRINSERT k $["items"] 0 1.5
+"""
+LARGE = {
+    "a": {"n": 1},
+    "price": 1,
+    "items": [{"id": number, "t": "x" * 100} for number in range(1000)],
+    "z": {"n": 1, "list": []},
+}
+
+
+@pytest.mark.parametrize("case", SMALL_EFFECTS.strip().splitlines())
+def test_a_small_write_to_a_large_document_has_small_effects(ours: Ours, case: str) -> None:
+    line, effects = case.split(" => ")
+    expected = "JSON." + effects.replace("; ", "; JSON.")
+    ours.call(b"JSON.SET", b"k", b"$", json.dumps(LARGE).encode())
+    assert stream_of(ours, f"JSON.{line}") == requests(
+        f"MULTI; {expected}; EXEC" if ";" in effects else expected
+    )
+
+
+def test_a_replica_does_not_move_a_document_once_for_each_of_many_matches(ours: Ours) -> None:
+    ours.call(b"JSON.SET", b"k", b"$", json.dumps(LARGE).encode())
+    assert stream_of(ours, "JSON.DEL k $.items[:500]").count(b"JSON.") == 1
+
+
 @pytest.mark.parametrize(
     ("line", "left"), [("SET k $ 1", ":1"), ("NUMINCRBY k $.* 1", ":0"), ("MSET k $.* 1", ":0")]
 )

@@ -76,6 +76,37 @@ def test_a_clients_write_gives_a_replica_the_same_document(ours: Ours, case: str
     assert state_of(replica_of(ours.engine.effects.read(offset, 1 << 20))) == state_of(ours)
 
 
+WRITES = """
+SET k PATH [2.50]
+MSET k PATH 1 k $.b[0] 2
+MERGE k PATH null
+MERGE k PATH {"a":null,"z":1}
+DEL k PATH
+CLEAR k PATH
+TOGGLE k PATH
+NUMINCRBY k PATH 0.5
+STRAPPEND k PATH "x"
+ARRINSERT k PATH 0 1
+ARRPOP k PATH 0
+ARRTRIM k PATH -2 -2
+ARRTRIM k PATH 1 9
+"""
+
+
+@pytest.mark.parametrize(
+    "path", ["$..", "$..a", "$..[0]", "$.*[1,0]", "$.*[::-1]", "$.*.*", "$..[?(@!=1)]", "$.new"]
+)
+@pytest.mark.parametrize("write", WRITES.strip().splitlines())
+def test_the_effects_of_several_matches_give_the_same_document(ours: Ours, write: str, path: str) -> None:
+    ballast = "x" * 5000  # so that the whole document is the dearer form
+    document = f'{{"a":[[1,[2],3],{{"a":true}},"s"],"ballast":"{ballast}","b":[1.5,{{"a":[1,2,3]}},[4]]}}'
+    ours.engine.effects.activate()
+    offset = ours.engine.effects.offset
+    for line in (f"JSON.SET k $ {document}", EXPIRE, f"JSON.{write.replace('PATH', path)}"):
+        ask(ours, line)
+    assert state_of(replica_of(ours.engine.effects.read(offset, 1 << 20))) == state_of(ours)
+
+
 @pytest.mark.parametrize(
     "lines",
     [
