@@ -10,7 +10,8 @@ for one, and loses it with the next write, which creates a new entry.
 A new cas value must differ from those that clients hold for older values. That includes values that this process never hears of:
 a failover can lose writes, and a restart everything. Only the clock outlasts that, so the values follow the clock, with 1,024 for
 each ms. Some libraries keep only 32 bits, and write without a condition if a value has more. So the values are the low 32 bits of
-that count, and go round in 70 minutes. For a client that waits longer, the chance that its item has the same value again is 2^-32.
+that count, and go round in 70 minutes. For a client that waits longer, the chance that its item has the same value again is about
+2^-32. That needs each ms to start at another of its values: a quiet node would otherwise use only one in 1,024.
 
 In a snapshot, the metadata precedes the entry as an aux field, which other readers skip. In the replication stream, it precedes
 its write as the argument of a PING, which every replica accepts (replica_apply.pyx).
@@ -50,9 +51,14 @@ cdef inline uint64_t _count_at(int64_t time_ms) noexcept:
     return <uint64_t> time_ms << IN_A_MS_BITS
 
 
+# Multiplying by 2^64 over the golden ratio spreads the times evenly, and gives a ms another start in the next round.
+cdef inline uint64_t _first_count_at(int64_t time_ms) noexcept:
+    return _count_at(time_ms) + (<uint64_t> time_ms * 0x9E3779B97F4A7C15ULL >> (64 - IN_A_MS_BITS))
+
+
 cdef uint64_t next_cas(Entries entries) noexcept:
     cdef int64_t lead_ms = LEAD_MS_MAX if entries.last_cas & OVERTAKEN else 0
-    entries.last_cas = max((entries.last_cas & ~OVERTAKEN) + 1, _count_at(entries.now_ms + lead_ms))
+    entries.last_cas = max((entries.last_cas & ~OVERTAKEN) + 1, _first_count_at(entries.now_ms + lead_ms))
     if <uint32_t> entries.last_cas == 0:  # 0 means that an item has none
         entries.last_cas += 1
     return <uint32_t> entries.last_cas

@@ -234,6 +234,14 @@ def test_cas_values_have_32_bits_at_any_time_and_beside_those_of_older_releases(
     assert ours.connect().feed(b"cas old 0 0 1 %d\r\ny\r\n" % (NOW_MS << 20)) == b"STORED\r\n"
 
 
+def test_a_quiet_node_uses_all_32_bits_of_its_cas_values(ours: Ours) -> None:
+    in_one_round = [written_cas(ours, NOW_MS + ms)[0] for ms in range(3000)]
+    assert len({cas % 1024 for cas in in_one_round}) == 1024
+
+    a_round_apart = [written_cas(ours, NOW_MS + (rounds << 22))[0] for rounds in range(1, 101)]
+    assert len(set(a_round_apart)) > 90
+
+
 def test_a_restart_without_files_repeats_no_cas(ours: Ours) -> None:
     assert set(written_cas(ours, NOW_MS, 5000)).isdisjoint(written_cas(Ours(), NOW_MS + 100, 5000))
 
