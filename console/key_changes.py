@@ -98,9 +98,8 @@ def _edit(kind: str, key: bytes, named: str, arguments: Json) -> Change:
         return Change(f"{named} {effect}", ("SET", key, value, "IFEQ", old, "KEEPTTL"))
     if kind == JSON_TYPE:
         path = path_argument(arguments, "item")
-        loss = "\n\nThe key loses its TTL." if path == b"$" else ""
         write, check = ("JSON.SET", key, path, value, "XX"), ("JSON.GET", key, path)
-        return Change(f"{plain(path)} of {named} {effect}{loss}", write, check, b"[%b]" % old, watched=True)
+        return Change(f"{plain(path)} of {named} {effect}", write, check, b"[%b]" % old, watched=True)
     item = bytes_argument(arguments, "item")
     if kind == "hash":
         command = ("HSETEX", key, "FXX", "KEEPTTL", "FIELDS", 1, item, value)
