@@ -8,7 +8,6 @@ Libraries know both, and reconnect. An error that Redis does not have ends their
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -16,7 +15,9 @@ import trio
 from client.resp import encode_command
 from node.cluster.time_limits import DIAL_S
 from node.engine.proxy.memcached_client import MemcachedClient
+from node.network.boundary import boundary
 from router.proxy.slot_map import is_application
+from router.proxy.slot_owners import SlotOwners
 from router.relay_sockets import dial
 from router.time_limits import STALL_S
 
@@ -24,21 +25,17 @@ if TYPE_CHECKING:
     from client.topology import Address
     from node.config.config import Config
     from node.engine.proxy.forwarding import Client
-    from router.proxy.slot_owners import SlotOwners
 
 OUTAGE_ERRORS: Final = (b"-CLUSTERDOWN ", b"-ERR the node of slot ")
 
 
 class Outages:
-    """
-    Args:
-        start: starts a task that may run as long as the router.
-    """
+    """Knows which primaries stall, and which clients are closed in place of an error."""
 
-    def __init__(self, config: Config, start: Callable[..., None]) -> None:
+    def __init__(self, config: Config) -> None:
         self._config = config
-        self._start = start
-        self._owners: tuple[Address, ...] = ()
+        self._routes = SlotOwners()
+        self._changed = trio.Event()
         self._probes: dict[Address, trio.CancelScope] = {}  # of the primaries that gossip does not hear
         self._stalled: set[Address] = set()
 
@@ -55,7 +52,7 @@ class Outages:
     @property
     def _serves_in_part(self) -> bool:
         """Whether the owner wants the other shards' keys served. A close would stop those requests too."""
-        return len(self._owners) > 1 and not self._config.flag("cluster-require-full-coverage")
+        return len(self._routes.owners) > 1 and not self._config.flag("cluster-require-full-coverage")
 
     def stalled(self) -> list[str]:
         """The addresses of the primaries for which requests wait without a timeout."""
@@ -64,21 +61,29 @@ class Outages:
     @property
     def are_all_stalled(self) -> bool:
         """If so, the router hears no voters although it reaches their machines, and is not cut off."""
-        return bool(self._stalled) and self._stalled.issuperset(self._owners)
+        return bool(self._stalled) and self._stalled.issuperset(self._routes.owners)
 
     def apply_routes(self, routes: SlotOwners) -> None:
-        """Adopts a new slot map."""
-        self._owners = routes.owners
+        """Adopts a new slot map. The first one can come from the state file, before `run`."""
+        self._routes = routes
+        self._changed.set()
         for address in self._probes.keys() - routes.unheard:
             self._probes.pop(address).cancel()
             self._stalled.discard(address)
-        for address in routes.unheard - self._probes.keys():
-            self._probes[address] = trio.CancelScope()
-            self._start(self._probe, address, self._probes[address])
+
+    async def run(self) -> None:
+        """Probes the primaries that gossip does not hear, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._changed = trio.Event()
+                for address in self._routes.unheard - self._probes.keys():
+                    self._probes[address] = trio.CancelScope()
+                    nursery.start_soon(self._probe, address, self._probes[address])
+                await self._changed.wait()
 
     async def _probe(self, address: Address, scope: trio.CancelScope) -> None:
         """The kernel of a stalled process takes a connection, and keeps it open without a reply."""
-        with scope:
+        with scope, boundary(f"the probe of {address}"):
             while True:
                 if (sock := await dial(address.host, address.port, DIAL_S)) is not None:
                     with trio.socket.from_stdlib_socket(sock) as probe:

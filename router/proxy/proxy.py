@@ -241,7 +241,7 @@ class Proxy:
 
         # The parts that reach the nodes.
         timeout_ms = partial(config.integer, "router-timeout-ms")
-        self.outages = Outages(config, self._begin_task)
+        self.outages = Outages(config)
         self._retries = Retries(pump, self._begin_task, timeout_ms, self.outages)
         self._batches = Batches(config, self._retries)
         self.on_client: Callable[[Client], None] = lambda _: None
@@ -451,6 +451,7 @@ class Proxy:
         """Runs the proxy's tasks and timeouts until cancelled."""
         async with trio.open_nursery() as nursery:
             self._start = nursery.start_soon
+            nursery.start_soon(self.outages.run)
             if self._dump is not None:
                 self._begin_task(self._dump.saver.follow_nodes)
             if self._has_port():

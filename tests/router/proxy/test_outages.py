@@ -7,8 +7,11 @@ import socket
 import pytest
 import trio
 
+from client.ports import free_port
 from node.cluster.health import ClusterHealth
+from router.server import build_parser, make_router
 from tests.router.proxy.scripted_nodes import CLOSED, Cluster
+from tests.support.views import topology_of
 from tests.support.waiting import until
 
 HALVES = [(0, 8_000, "a"), (8_001, 16_383, "b")]
@@ -123,3 +126,16 @@ async def test_clients_that_have_left_do_not_pile_up_during_a_stall(cluster):
             sock.sendall(b"GET k\r\n")
     await until(lambda: cluster.router.pump.departures.count == 5)
     await until(lambda: cluster.router.pump.client_count == 1)
+
+
+async def test_a_router_starts_although_it_remembers_a_dead_primary(nursery, tmp_path, monkeypatch):
+    monkeypatch.setattr("router.proxy.outages.STALL_S", 0.02)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        primary = {"host": "127.0.0.1", "port": silent.getsockname()[1], "status": "dead"}
+        port = free_port()
+        words = [f"--port={port}", f"--join=127.0.0.1:{port}", f"--dir={tmp_path}"]
+        router = make_router(build_parser().parse_args(words))
+        router.proxy.apply_topology(topology_of({"s": "a"}, [(0, 16_383, "s")], voters="a", a=primary))
+
+        nursery.start_soon(router.proxy.run)
+        await until(router.proxy.outages.stalled)
