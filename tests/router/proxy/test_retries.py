@@ -207,16 +207,18 @@ async def test_each_primary_gets_a_command_for_all_while_slots_move(cluster, mon
     cluster.replies["a"] = [b"-LOADING now\r\n"] * 10_000 * is_sent
     cluster.share([(0, 8_000, "a"), (8_001, 16_383, "b")], **({} if is_sent else {"a": free_port()}))
     await cluster.send(line)
-    await until(lambda: "b" in cluster.received and (cluster.commands["a"] if is_sent else waits))
+    is_held = line == "FLUSHALL" and not is_sent  # a flush goes to nobody until all have named their slots
+    await until(
+        lambda: (is_held or "b" in cluster.received) and (cluster.commands["a"] if is_sent else waits)
+    )
 
     refused = len(cluster.commands["a"])
     cluster.replies["a"].clear()
     cluster.share([(0, 0, "b"), (1, 8_000, "a"), (8_001, 16_383, "b")])
     await cluster.outcome()
     asked = (len(cluster.commands["a"]) - refused, len(cluster.commands["b"]))
-    assert asked == (
-        (1, 1) if line == "FUNCTION FLUSH" else (2, 2)
-    )  # slot 0 was at neither in the first round
+    runs_once = is_held or line == "FUNCTION FLUSH"  # else slot 0 was at neither in the first round
+    assert asked == ((1, 1) if runs_once else (2, 2))
 
 
 HALVES = [(0, 8_000, "a"), (8_001, 16_383, "b")]
