@@ -2,7 +2,7 @@
 
     grapevine up --detach
     grapevine database whole 0
-    grapevine database spread 1
+    grapevine database spread 1 --split-batches
     pip install django celery
 
     cd examples

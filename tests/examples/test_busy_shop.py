@@ -84,6 +84,7 @@ def test_django_and_celery_live_through_a_restart_a_scale_and_a_freeze(tmp_path)
     settings = ("appendonly=no", "router-timeout-ms=60000")
     with running_cluster(tmp_path / "cluster", settings=settings, secured=False) as cluster:
         operate("config set spread-databases 1")
+        operate("config set router-split-batches yes")
         shop = Shop(tmp_path, cluster.proxy_port)
         with shop.running(f"celery -A {MODULE} worker --pool solo"), shop.running(MODULE):
             assert not shop.lost_jobs()
