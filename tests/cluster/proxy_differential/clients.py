@@ -73,7 +73,6 @@ class Client:
     ) -> None:
         self.name, self.dialect, self.rough, self.moving = name, dialect, rough, moving
         self.has_crashes = False
-        self.has_several_routers = False  # then a busy machine can make a close look like a timeout
         self.counts: Counter[str] = Counter()
         self._port, peer_port = ports
         self._ours, self._our_data = Link(self._port, dialect), Link(self._port, dialect)
@@ -146,7 +145,7 @@ class Client:
             list(zip([unit.request for unit in units], replies, strict=True)),
         ]
         self._keys.update(key for unit in units for key in unit.keys)
-        may_drop = self.rough or (leaves and (self.moving or self.has_several_routers))
+        may_drop = self.rough or (self.moving and leaves)
         self._judge(prelude, units, replies, was_read=way != "closes", may_drop=may_drop)
         if chance.random() < 0.05:
             self.compare_data()

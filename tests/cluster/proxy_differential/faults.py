@@ -455,7 +455,6 @@ class Arena(Endpoints):
                     Client(f"{seed}.{number}", dialect, self._ports[dialect.name], **moods)
                 ) as client:
                     client.has_crashes = "crash" in faults
-                    client.has_several_routers = self.has_several_routers
                     while not done.wait(pause_s):
                         client.step()
                         progress.release()
