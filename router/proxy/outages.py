@@ -60,7 +60,7 @@ class Outages:
 
     @property
     def are_all_stalled(self) -> bool:
-        """If so, the router hears no voters although it reaches their machines, and is not cut off."""
+        """Whether every primary stalls. The router then hears no voters, but is not cut off."""
         return bool(self._stalled) and self._stalled.issuperset(self._routes.owners)
 
     def apply_routes(self, routes: SlotOwners) -> None:
