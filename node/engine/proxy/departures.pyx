@@ -23,12 +23,14 @@ from node.engine.proxy.request_keys cimport EVERY_DATABASE
 from node.engine.sockets.leaving cimport begins_with_pop, outlasts_close, wants_no_reply
 from node.engine.sockets.poller cimport EPOLLOUT
 from node.engine.sockets.tcp_state cimport TCP_CLOSE_WAIT, read_tcp_info, tcp_info
+from node.engine.sockets.tls cimport tls_ended_silently
 
 from node.engine.requests.rate_limits import BACKLOG_FULL, beyond_backlog
 from node.engine.sockets.leaving import asks_for_no_reply
 
 cdef enum:
     STANDSTILL_MS = 250  # between two reviews, which come every 100 ms
+    KERNEL_TICK_MS = 10  # the times of tcp_info are no finer
 
 cdef str GAVE_UP = "it has given up, and may have written again at another router"
 PRIMARY_FAILED = "it has left, and the primary of its writes has failed"
@@ -145,15 +147,20 @@ cdef class Departures:
     cdef bint may_have_gone_on(self, Pipeline client) except -1:
         """Whether a client that has closed may have timed out, and retried at another router."""
         cdef tcp_info info
-        if not self.has_other_routers:
+        if not self.has_other_routers or not read_tcp_info(client.fd, &info):  # only one router listens at a path
             return False
-        if client.tls == NULL and read_tcp_info(client.fd, &info) and info.tcpi_state == TCP_CLOSE_WAIT:
-            return <int64_t> info.tcpi_last_data_recv - <int64_t> info.tcpi_last_ack_recv >= GIVES_UP_MS
 
-        # The kernel does not keep the time of a reset, and TLS sends data with its close. So our own delay must tell.
+        cdef int64_t quiet_ms = info.tcpi_last_data_recv
+        cdef bint may_end_with_alert = client.tls != NULL and not tls_ended_silently(client.tls)
+        if not may_end_with_alert and info.tcpi_state == TCP_CLOSE_WAIT:
+            return quiet_ms - <int64_t> info.tcpi_last_ack_recv >= GIVES_UP_MS
+        if not may_end_with_alert and quiet_ms < GIVES_UP_MS:
+            return False
+
+        # The kernel keeps no time of a reset, and takes TLS's close_notify for the last request. So our own delay must tell.
         cdef int64_t now_ms = client.engine.monotonic_ms
         cdef int64_t held_ms = now_ms - min(client.waits_ms or now_ms, client.retry_ms or now_ms)
-        cdef bint has_stood_still = self._has_missed_review() or now_ms - self._resumed_ms < STANDSTILL_MS
+        cdef bint has_stood_still = self._has_missed_review() or now_ms - quiet_ms <= self._resumed_ms + KERNEL_TICK_MS
         return held_ms >= GIVES_UP_MS or has_stood_still
 
     cdef int remove(self, Pipeline client) except -1:

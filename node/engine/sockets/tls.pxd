@@ -36,6 +36,8 @@ cdef bint tls_established(void *tls) noexcept
 # Lets one recv fetch several records. The caller must then check tls_unread after each successful read.
 cdef void tls_read_ahead(void *tls) noexcept
 cdef bint tls_unread(void *tls) noexcept
+# Whether a read has met the end of the socket's input. After a close_notify, OpenSSL does not read that far.
+cdef bint tls_ended_silently(void *tls) noexcept
 cdef void tls_end(void *tls) noexcept
 # Describes the last TLS failure.
 cdef str tls_problem()

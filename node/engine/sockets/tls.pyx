@@ -41,6 +41,7 @@ cdef enum:
     ERROR_WANT_WRITE = 3
     ERROR_SYSCALL = 5
     ERROR_ZERO_RETURN = 6
+    BIO_CTRL_EOF = 2
     CTRL_MODE = 33
     CTRL_SESS_CACHE_SIZE = 42
     CTRL_SESS_CACHE_MODE = 44
@@ -113,6 +114,8 @@ cdef struct Api:
     _int_with_int get_error
     _int_query is_finished
     _int_query has_pending
+    _made input_of
+    _control control_bio
     _set_flag read_ahead
     _control control
     _options set_options
@@ -166,6 +169,8 @@ cdef int _find() except -1:
     (<void **> &api.get_error)[0] = openssl_function(b"SSL_get_error")
     (<void **> &api.is_finished)[0] = openssl_function(b"SSL_is_init_finished")
     (<void **> &api.has_pending)[0] = openssl_function(b"SSL_has_pending")
+    (<void **> &api.input_of)[0] = openssl_function(b"SSL_get_rbio")
+    (<void **> &api.control_bio)[0] = openssl_function(b"BIO_ctrl")
     (<void **> &api.read_ahead)[0] = openssl_function(b"SSL_set_read_ahead")
     (<void **> &api.control)[0] = openssl_function(b"SSL_CTX_ctrl")
     (<void **> &api.set_options)[0] = openssl_function(b"SSL_CTX_set_options")
@@ -509,6 +514,10 @@ cdef void tls_read_ahead(void *tls) noexcept:
 
 cdef bint tls_unread(void *tls) noexcept:
     return api.has_pending(tls)
+
+
+cdef bint tls_ended_silently(void *tls) noexcept:
+    return api.control_bio(api.input_of(tls), BIO_CTRL_EOF, 0, NULL) > 0
 
 
 cdef void tls_end(void *tls) noexcept:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import socket
+import ssl
 import struct
 import time
 from contextlib import asynccontextmanager, suppress
@@ -18,6 +19,7 @@ from client.ports import free_port
 from client.resp import encode_command
 from node.engine.proxy.forwarding import Client
 from tests.router.proxy.scripted_nodes import Cluster
+from tests.support.certificates import Authority
 from tests.support.waiting import until
 
 TIMEOUT_S = 0.15  # of the clients
@@ -322,6 +324,59 @@ async def test_a_stalled_router_drops_a_write_that_may_have_been_retried(
     await cluster.send("EXISTS k")  # behind all that was sent for the client
     await cluster.outcome()
     assert bool(cluster.received) == runs
+
+
+def notify(sock):
+    """Closes with TLS's close_notify, and does not await the router's."""
+    sock.setblocking(False)
+    with suppress(ssl.SSLWantReadError):
+        sock.unwrap()
+    sock.close()
+
+
+@pytest.mark.parametrize(
+    ("stall", "leave", "runs"),
+    [
+        ("before the write", ssl.SSLSocket.close, True), ("before the write", notify, True),
+        ("before the write", reset, True), ("after the close", ssl.SSLSocket.close, True),
+        ("before the close", ssl.SSLSocket.close, False), ("before the close", notify, False),
+        ("before the close", reset, False),
+    ],
+)  # fmt: skip
+async def test_a_stall_costs_a_tls_client_its_write_only_if_it_may_have_waited(
+    nursery, tmp_path, stall, leave, runs
+):
+    ca, port, cluster = Authority(tmp_path, "ca"), free_port(), Cluster()
+    certificate, key = ca.vouch("server")
+    files = (f"tls-cert-file={certificate}", f"tls-key-file={key}", "tls-auth-clients=no")
+    await cluster.start(nursery, tmp_path, f"tls-port={port}", *files)
+    cluster.router.pump.departures.has_other_routers = True
+
+    def connect():
+        context = ssl.create_default_context(cafile=ca.file)
+        sock = context.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname="localhost")
+        sock.sendall(b"EXISTS k\r\n")
+        assert sock.recv(100) == b"+OK\r\n"
+        return sock
+
+    def stand_still(when):
+        time.sleep(3 * TIMEOUT_S * (when == stall))
+
+    sock = await trio.to_thread.run_sync(connect)
+    await trio.sleep(TIMEOUT_S)  # the reviews have begun
+    stand_still("before the write")
+    await trio.sleep(TIMEOUT_S / 2)  # and the overdue one has run
+    sock.sendall(encoded("plain"))
+    stand_still("before the close")
+    leave(sock)
+    stand_still("after the close")
+    await until(lambda: cluster.router.pump.client_count == 1)
+
+    await cluster.send("EXISTS k")
+    await cluster.outcome()
+    assert bool(cluster.received) == runs
+    await cluster.client.stream.aclose()
+    cluster.router.pump.close_all()
 
 
 async def test_an_idle_router_has_not_stalled(nursery, tmp_path):
