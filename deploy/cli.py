@@ -110,20 +110,18 @@ async def _start_console(
     nursery: trio.Nursery,
     seeds: list[Address],
     hostnames: list[str],
-    admits: Callable[[bool], bool],
+    admits: Callable[[], bool],
     own_login: Callable[[], Login],
     has_password: Callable[[str], bool],
     audit: AuditLog,
 ) -> dict[str, Page]:
     """Starts the web console of a router. It is imported only if the router has an `http-port`."""
+    from console.authentication import for_this_machine
     from console.pages import Console
-    from console.sessions import is_here
 
-    console = Console(
-        seeds, hostnames, lambda address: admits(is_here(address)), own_login, has_password, audit
-    )
+    console = Console(seeds, hostnames, lambda _: admits(), own_login, has_password, audit)
     await nursery.start(console.run)
-    return console.pages()
+    return for_this_machine(console.pages(), [each.host for each in seeds])
 
 
 if __name__ == "__main__":

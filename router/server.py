@@ -112,7 +112,7 @@ StartConsole: TypeAlias = Callable[
         trio.Nursery,
         list[Address],
         list[str],
-        Callable[[bool], bool],
+        Callable[[], bool],
         Callable[[], Login],
         Callable[[str], bool],
         AuditLog,
@@ -120,8 +120,8 @@ StartConsole: TypeAlias = Callable[
     Awaitable["dict[str, Page]"],
 ]
 """Starts the web console in a nursery and returns its pages. The caller supplies it, because console/ lies
-above router/. It gets the router's addresses, its host names, `admits(is_local)` for browsers, a
-function that returns the router's own login, `Users.has_password`, and the router's audit log."""
+above router/. It gets the router's addresses, its host names, whether a browser may go without a login,
+the router's own login, `Users.has_password`, and the router's audit log."""
 
 
 class Router:
@@ -451,15 +451,12 @@ class Router:
         port = self.config.integer("port" if present_tls() is None else "tls-port")
         seeds = [Address(host.get(address, address), port) for address in addresses_to_bind(self.config)]
 
-        def admits(is_local: bool) -> bool:
-            """Applies the client ports' rules. A browser must not get in by the router's certificate."""
+        def admits() -> bool:
+            """A browser must not get in by the router's certificate."""
             config = self.config
             needs_certificate = config.text("tls-auth-clients") == "yes"
             ours_logs_in = present_tls() is not None and config.text("tls-auth-clients-user") != "off"
-            certificates_matter = needs_certificate or ours_logs_in
-            if config.integer("tls-port") and certificates_matter:
-                return False
-            return is_local or not self.users.local_only
+            return not (config.integer("tls-port") and (needs_certificate or ours_logs_in))
 
         hostnames = [self.config.text("cluster-announce-hostname")]
         return await self._start_console(

@@ -43,6 +43,10 @@ VARIANTS = {
     "memcached": ("--set=architecture=memcached",),
     "manage": (f"--set={MANAGE},manage.extraArgs={{--strict-capacity}}",),
 }
+MEMBERS = [
+    "dropIn=true",
+    *(f"architecture={each}" for each in ("cluster", "proxy", "replication", "standalone", "memcached")),
+]
 
 
 def by_name(objects: Any) -> dict[str, Object]:
@@ -399,7 +403,15 @@ def test_the_notes_send_no_client_to_a_port_that_refuses_it(
     assert told in notes if told else "database 0" not in notes.lower()
 
 
-def test_only_the_named_peers_reach_the_console() -> None:
+@pytest.mark.parametrize("values", MEMBERS)
+def test_other_namespaces_reach_only_the_metrics_port(values: str) -> None:
+    rules = rendered(f"--set={values}")["NetworkPolicy/a-grapevine"]["spec"]["ingress"]
+    assert all(rule["from"] and rule["ports"] for rule in rules)  # an empty list would mean all
+    wide = [rule for rule in rules if any(set(peer) != {"podSelector"} for peer in rule["from"])]
+    assert [rule["ports"] for rule in wide] == [[{"port": "http"}]]
+
+
+def test_only_the_named_peers_reach_the_metrics() -> None:
     objects = rendered("--set=networkPolicy.httpClients[0].podSelector.matchLabels.app=prometheus")
     rules = objects["NetworkPolicy/a-grapevine"]["spec"]["ingress"]
     peers = [peer for rule in rules if {"port": "http"} in rule["ports"] for peer in rule["from"]]

@@ -113,7 +113,7 @@ networkPolicy:
   enabled: true
   allowNamespace: true # all pods of this namespace may connect as clients
   extraClients: [] # more peers: podSelector, namespaceSelector or ipBlock
-  httpClients: [] # the peers that may reach port 9121, with the metrics and the routers' console; default: all pods of all namespaces
+  httpClients: [] # the peers that may reach port 9121, with metrics and health; default: all pods of all namespaces
 
 podDisruptionBudget:
   enabled: true # drains evict one pod at a time, whether node or router
