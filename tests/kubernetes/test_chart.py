@@ -411,6 +411,13 @@ def test_other_namespaces_reach_only_the_metrics_port(values: str) -> None:
     assert [rule["ports"] for rule in wide] == [[{"port": "http"}]]
 
 
+@pytest.mark.parametrize("values", MEMBERS)
+def test_pods_admit_each_other_without_a_password(values: str) -> None:
+    text = rendered(f"--set={values}")["ConfigMap/a-grapevine"]["data"]["grapevine.conf"]
+    config = Config.load(None, piped=text)
+    assert ("protected-mode" in config.given, config.flag("protected-mode")) == (True, False)
+
+
 def test_only_the_named_peers_reach_the_metrics() -> None:
     objects = rendered("--set=networkPolicy.httpClients[0].podSelector.matchLabels.app=prometheus")
     rules = objects["NetworkPolicy/a-grapevine"]["spec"]["ingress"]

@@ -171,6 +171,8 @@ MEMCACHED_NODES: {{- range until (int $layout.nodes) }} {{ $name }}-{{ . }}.{{ $
 grapevine.conf: |
   # Parameters of all nodes and routers (docs/reference/parameters.md). A change restarts the pods one by one.
   bind * -::*
+  # Members and clients are other pods. The NetworkPolicy decides who gets in.
+  protected-mode no
   gossip-key-file /etc/grapevine/keys/gossip.keys
   {{- range $parameter, $lines := include "grapevine.parameters" . | fromJson }}
   {{- range $lines }}
