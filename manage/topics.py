@@ -107,7 +107,7 @@ class TopicDelivery:
             return True
         notice = self._notice(message)
         if not message.confirms and (message.id, "") not in self._tries:
-            self._directory.mkdir(exist_ok=True)
+            self._directory.mkdir(mode=0o700, exist_ok=True)
             with (self._directory / f"{topic.name[:249]}.jsonl").open("a") as file:  # at most 255 bytes
                 file.write(json.dumps(notice) + "\n")
             self._tries[message.id, ""] = TRIES

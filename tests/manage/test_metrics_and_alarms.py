@@ -170,6 +170,7 @@ def test_a_message_reaches_the_file_once_and_the_endpoint_in_the_end(
     assert not courier.deliver(message, topic)
     assert courier.deliver(message, topic)
     (line,) = (tmp_path / "topics" / "alerts.jsonl").read_text().splitlines()
+    assert (tmp_path / "topics").stat().st_mode & 0o077 == 0
     assert json.loads(line).items() < received[0].items() == received[1].items()
     assert received[0]["TopicArn"] == ARN + "alerts"
 
