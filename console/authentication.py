@@ -166,8 +166,8 @@ def for_this_machine(pages: Mapping[str, Page], bound: Collection[str] = ()) -> 
         if request.client in own:
             return await page(request)
         return HttpResponse(
-            f"the console serves only its own machine, and you come from {request.client}: open it at"
-            " localhost, through ssh -L or kubectl port-forward, or run grapevine console\n",
+            f"the console serves only its own machine, and you come from {request.client}: open it"
+            " there, or through ssh -L or kubectl port-forward\n",
             403,
         )
 

@@ -21,6 +21,7 @@ from manage.following import UNKNOWN
 from manage.group_reconciler import source_type
 from manage.group_secrets import FOLDER, SHARED_FILE
 from manage.groups import members_of, plan_of
+from manage.owner_key import OWNER_FILE
 from manage.settings import ManagerSettings
 from manage.snapshots import UNFINISHED
 from manage.state import Group, ManagerState, ManagerStateError, Snapshot, encode, load, save, state_file
@@ -28,7 +29,7 @@ from node.config.config_file import read_typed, replace_file
 from node.snapshots.disk import Files
 
 SAMPLES_FILE: Final = "samples.db"
-_KEPT: Final = (SHARED_FILE, FOLDER, "encryption.key", "prices.json", "tls", "topics", "buckets")
+_KEPT: Final = (SHARED_FILE, FOLDER, OWNER_FILE, "encryption.key", "prices.json", "tls", "topics", "buckets")
 _OWN: Final = (*_KEPT, SAMPLES_FILE, "groups", "snapshots", "state.json")
 SET_ASIDE: Final = ".before-restore"
 RESTORED: Final = "restored"  # in the options, until a start has asked Kubernetes which groups exist

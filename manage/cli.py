@@ -21,7 +21,6 @@ from typing import Final
 import trio
 
 from client.call import Refused
-from client.topology import is_loopback
 from deploy.local.record import DirectoryLock, RecordError, read_record
 from manage.backup import SAMPLES_FILE, back_up, restore
 from manage.console import ManagedConsole
@@ -30,6 +29,7 @@ from manage.local_platform import LocalPlatform
 from manage.manager import Manager
 from manage.message_signatures import CERTIFICATE_PATH
 from manage.metrics_store import MetricsStore
+from manage.owner_key import OWNER, OWNER_FILE, owner_key, shell_lines
 from manage.platform import Platform
 from manage.settings import NETWORK, PLACE_ADDRESSES, USER_ID_FIELDS, ManagerSettings
 from manage.state import ManagerState, ManagerStateError, encode, load, save
@@ -72,7 +72,7 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--credentials", type=Path, metavar="FILE",
         help="access keys in the format of ~/.aws/credentials; requests must be signed with one"
-        " (default: accept any signature)",
+        f" (default: the key `{OWNER}`, whose secret is made in DIR/{OWNER_FILE})",
     )  # fmt: skip
     parser.add_argument(
         "--encryption-key-file", type=Path, metavar="FILE",
@@ -186,10 +186,8 @@ def _network(text: str) -> IPv4Network:
     return network
 
 
-def read_credentials(file: Path | None) -> Mapping[str, str] | None:
-    """Secrets by access key; None: signatures are not checked. Raises StartupError for a bad file."""
-    if file is None:
-        return None
+def read_credentials(file: Path) -> Mapping[str, str]:
+    """Secrets by access key. Raises StartupError for a bad file."""
     parser = configparser.RawConfigParser()
     try:
         # An indented line would continue the value above it.
@@ -276,6 +274,8 @@ async def find_platform(
 
 async def run(options: argparse.Namespace, state: ManagerState, settings: ManagerSettings) -> None:
     """Until a signal."""
+    if not options.credentials:
+        settings = replace(settings, access_keys=owner_key(settings.directory))
     settings, platform = await find_platform(options, state, settings)
     state.options |= {"network": str(settings.network), "encryption-key-file": str(settings.key_file or "")}
     with suppress(OSError):  # on a full disk, the next change saves them
@@ -314,9 +314,9 @@ async def run(options: argparse.Namespace, state: ManagerState, settings: Manage
             await nursery.start(platform.run)
             await nursery.start(manager.run)
             await nursery.start(console.run)
-            signed = settings.access_keys is not None
-            answer = with_pages(console.pages(), api, signed=signed)
-            nursery.start_soon(serve, answer, listeners, API_LIMITS)
+            nursery.start_soon(serve, with_pages(console.pages(), api), listeners, API_LIMITS)
+            if not options.credentials:
+                print(shell_lines(settings, f"http://{host}:{port}"), flush=True)
             log.info(
                 "ready (pid %d): aws elasticache --endpoint-url http://%s:%d ...; in a browser"
                 " http://%s:%d/console",
@@ -347,11 +347,7 @@ def main(argv: Sequence[str]) -> int:
             state = back_up(directory, options.backup.absolute())
             print(f"{options.backup} has {len(state.groups)} groups and {len(state.snapshots)} snapshots")
             return 0
-        secrets_of = read_credentials(options.credentials)
-        if secrets_of is None and not is_loopback(options.host):
-            raise StartupError(
-                f"--host {options.host} is reachable from other machines, so it requires --credentials"
-            )
+        secrets_of = read_credentials(options.credentials) if options.credentials else {}
         lock = DirectoryLock.take(directory)
         if lock is None:
             raise StartupError(

@@ -10,6 +10,7 @@ import logging
 import time
 from collections.abc import Mapping
 from functools import partial
+from typing import Final
 
 import trio
 
@@ -33,6 +34,7 @@ from manage.manager import Manager
 from manage.operations.costs import costs_by_group
 from manage.operations.request import Request
 from manage.operations.responses import UNOBSERVED, replication_group
+from manage.owner_key import OWNER, OWNER_FILE
 from manage.state import Group
 from manage.step_executor import StepExecutor
 from manage.wire.faults import Fault
@@ -42,26 +44,27 @@ from node.network.boundary import boundary
 
 log = logging.getLogger("grapevine.console")
 
+HINT: Final = (
+    f"log in as {OWNER} with the secret in {OWNER_FILE} of the manager's directory, or with an access key of"
+    " its --credentials file"
+)
+
 
 class ManagedConsole:
     """The manager's web pages. Start `run` as a task, and serve `pages`.
 
     Args:
-        secrets_of: secrets by access key; None: no login is required.
+        secrets_of: secrets by access key.
     """
 
-    def __init__(
-        self, manager: Manager, executor: StepExecutor, secrets_of: Mapping[str, str] | None
-    ) -> None:
+    def __init__(self, manager: Manager, executor: StepExecutor, secrets_of: Mapping[str, str]) -> None:
         self._manager = manager
         self._executor = executor
         self._secrets = secrets_of
         self._api = InProcessApi(manager)
         self._jobs = Jobs()
         self._clusters: dict[str, ClusterPages] = {}
-        self._authentication = Authentication(
-            self._check, (), lambda _: secrets_of is None, "log in with an access key and its secret"
-        )
+        self._authentication = Authentication(self._check, (), lambda _: False, HINT)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Runs background jobs and records the history of each cluster until cancelled."""
@@ -104,10 +107,10 @@ class ManagedConsole:
         }
 
     async def _check(self, login: Login) -> str:
-        known = (self._secrets or {}).get(login.user, "")
+        known = self._secrets.get(login.user, "")
         if known and hmac.compare_digest(known.encode(), login.password.encode()):
             return ""
-        return "wrong access key or secret: use a pair from the --credentials file"
+        return f"wrong access key or secret: {HINT}"
 
     # -- one cluster
 

@@ -55,7 +55,7 @@ class ManagerSettings:
         network, cache_port: the address range and default port of cache nodes.
         strict_capacity: refuse nodes whose memory limits would exceed the machine's memory.
         key_file: the keys for encryption at rest; None: a file in `directory`.
-        access_keys: secrets by access key; None: signatures are not checked.
+        access_keys: secrets by access key.
         kubernetes: None: clusters are local processes.
         s3: buckets are in the store that the environment names, not in `directory`.
     """
@@ -67,7 +67,7 @@ class ManagerSettings:
     cache_port: int = 6379
     strict_capacity: bool = False
     key_file: Path | None = None
-    access_keys: Mapping[str, str] | None = field(default=None, repr=False)
+    access_keys: Mapping[str, str] = field(default_factory=dict, repr=False)
     kubernetes: Kubernetes | None = None
     url: str = ""  # where subscribers reach the API
     other_regions: tuple[str, ...] = ()  # for the secondaries of global datastores

@@ -22,7 +22,7 @@ def token_keys(settings: ManagerSettings, group_id: str, users: Sequence[str], n
     days = [f"{now + timedelta(days=ahead):%Y%m%d}" for ahead in range(-1, DAYS_AHEAD + 1)]
     keys = {
         f"{access_key}/{day}/{settings.region}": signing_key(secret, day, settings.region).hex()
-        for access_key, secret in (settings.access_keys or {}).items()
+        for access_key, secret in settings.access_keys.items()
         for day in days
     }
     return TokenKeys(group_id, users, keys)

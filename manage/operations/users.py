@@ -72,7 +72,7 @@ def _authenticate(request: Request, user: User) -> bool:
     mode = request.arguments.get("AuthenticationMode") or {}
     passwords: Sequence[str] = mode.get("Passwords") or request.list("Passwords")
     if mode.get("Type") == "iam":
-        _check_tokens(request, user)
+        _check_tokens(user)
         if passwords or request.flag("NoPasswordRequired"):
             raise bad_combination("AuthenticationMode iam: its users have tokens, and no passwords")
         user.passwords, user.nopass, user.iam = [], False, True
@@ -96,13 +96,8 @@ def _authenticate(request: Request, user: User) -> bool:
     return True
 
 
-def _check_tokens(request: Request, user: User) -> None:
+def _check_tokens(user: User) -> None:
     """Raises a Fault if IAM login cannot work for this user."""
-    if request.reconciler.settings.access_keys is None:
-        raise bad_value(
-            "AuthenticationMode iam: tokens are checked with access keys, so start grapevine manage with"
-            " --credentials FILE"
-        )
     if user.name != user.id:
         raise bad_value(f"AuthenticationMode iam: UserName must be the same as UserId, {user.id}")
 

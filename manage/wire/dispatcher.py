@@ -40,7 +40,7 @@ class Dispatcher:
 
     Args:
         services: the services to offer.
-        secrets_of: secrets by access key; None: accept any signature.
+        secrets_of: secrets by access key.
         region: the region that signatures must name, unless they name one of `other_regions`.
     """
 
@@ -48,7 +48,7 @@ class Dispatcher:
         self,
         services: Sequence[AwsService],
         perform: Perform,
-        secrets_of: Mapping[str, str] | None,
+        secrets_of: Mapping[str, str],
         region: str,
         other_regions: Sequence[str] = (),
     ) -> None:
@@ -132,17 +132,16 @@ class Dispatcher:
         return region if region in self._other_regions else self._region
 
     def _check_signature(self, request: RawRequest, service: AwsService) -> None:
-        if self._secrets is not None:
-            check_signature(
-                request.method,
-                request.target,
-                request.headers,
-                request.body,
-                self._secrets,
-                datetime.now(UTC),
-                service=service.signing_name,
-                region=self._region_of(request),
-            )
+        check_signature(
+            request.method,
+            request.target,
+            request.headers,
+            request.body,
+            self._secrets,
+            datetime.now(UTC),
+            service=service.signing_name,
+            region=self._region_of(request),
+        )
 
     async def _carry_out(
         self, service: AwsService, operation: str, arguments: Values, request: RawRequest

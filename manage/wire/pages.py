@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from console.sessions import is_here
+from console.authentication import for_this_machine
 from node.monitoring.http import Page, find_page, show_page
 from node.network.http_server import Answer, Limits, RawRequest, Response
 
@@ -21,25 +21,13 @@ API_LIMITS: Final = Limits(
 )
 
 
-def with_pages(pages: Mapping[str, Page], api: Answer, *, signed: bool) -> Answer:
-    """Routes the paths in `pages` to their handlers, and all others to the API.
-
-    Args:
-        pages: as for `serve_http`.
-        signed: the API requires signatures.
-    """
+def with_pages(pages: Mapping[str, Page], api: Answer) -> Answer:
+    """Routes the paths in `pages`, as for `serve_http`, to their handlers, and all others to the API."""
+    # A signature gives no secret away; a login does, and nothing is encrypted here.
+    local_pages = for_this_machine(pages)
 
     async def answer(request: RawRequest) -> Response:
-        page = find_page(pages, request)
-        if page is not None and not is_here(request.client):
-            # A signature gives no secret away; a login does, and nothing is encrypted here.
-            text = b"the console is for this machine: come through a tunnel, or a proxy with TLS\n"
-            return Response(403, "text/plain", text)
-        if page is not None:
-            return await show_page(page, request)
-        if "origin" in request.headers and not signed:
-            # Only browsers send this header, possibly for a foreign website.
-            return Response(403, "text/plain", b"pages may not use the API: see /console\n")
-        return await api(request)
+        page = find_page(local_pages, request)
+        return await (api(request) if page is None else show_page(page, request))
 
     return answer

@@ -57,7 +57,12 @@ def check_signature(
     key, day, signed_region, signed_service, names, signature = found.groups()
     secret = secrets.get(key)
     if secret is None:
-        raise Fault("InvalidClientTokenId", f"the access key {key} is not in the --credentials file", 403)
+        raise Fault(
+            "InvalidClientTokenId",
+            f"the access key {key} is unknown: run the export lines that grapevine manage printed at its"
+            " start, or use a key of its --credentials file",
+            403,
+        )
     if signed_service != service:
         raise Fault(
             "SignatureDoesNotMatch",

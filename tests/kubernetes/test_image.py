@@ -113,7 +113,7 @@ def test_a_node_needs_neither_root_nor_a_writable_image(image: Images, tmp_path:
 
 def test_the_manager_needs_neither_root_nor_a_writable_image(image: Images, tmp_path: Path) -> None:
     with serving(image, tmp_path, "manage") as port:
-        session = boto3.Session("key", "secret", region_name="local")
+        session = boto3.Session("owner", (tmp_path / "volume/owner.key").read_text().strip(), None, "local")
         with closing(session.client("elasticache", endpoint_url=f"http://127.0.0.1:{port}")) as client:
             assert client.describe_cache_engine_versions()["CacheEngineVersions"]
 

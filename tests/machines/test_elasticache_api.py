@@ -25,9 +25,9 @@ WITH_TOKEN = f"{CLI} -a ExampleToken1234!"
 @contextmanager
 def managing(station, command="grapevine manage"):
     """Runs the manager, and the page's first block, which creates the group `prod`."""
-    _, export, *create = commands("elasticache-api", "ElastiCache API")
+    _, endpoint, key, *create = commands("elasticache-api", "ElastiCache API")
     with station.serving(command, "ready ("):
-        station.run(f"{export}\n")
+        station.run(f"{endpoint}\n{key}\n")
         assert station.succeeds(*create).endswith("OK\n")
         yield
 
@@ -39,7 +39,8 @@ def settled(station):
         found = {each["Status"] for each in api.describe_replication_groups()["ReplicationGroups"]}
         return found | {each["CacheClusterStatus"] for each in api.describe_cache_clusters()["CacheClusters"]}
 
-    keys = {"aws_access_key_id": "any", "aws_secret_access_key": "any"}
+    secret = (station.home / ".managed/owner.key").read_text().strip()
+    keys = {"aws_access_key_id": "owner", "aws_secret_access_key": secret}
     with inside(HUB), closing(boto3.client("elasticache", "local", endpoint_url=API, **keys)) as api:
         wait_until(lambda: states() == {"available"} or time.sleep(1), within_s=240, describe=states)
 
@@ -59,8 +60,7 @@ def test_groups_and_their_changes(station):
 
 
 def test_tokens(station):
-    (station.home / "keys").write_text("[default]\naws_access_key_id=any\naws_secret_access_key=any\n")
-    with managing(station, "grapevine manage --credentials keys"):
+    with managing(station):
         follow(station, commands("elasticache-api", "Tokens instead of passwords"))
         assert "hello" not in station.run(f"{WITH_TOKEN} get greeting")
 

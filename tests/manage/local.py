@@ -47,15 +47,15 @@ class LocalManager:
     def url(self) -> str:
         return f"http://127.0.0.1:{self.port}"
 
-    def start(self, *more: str, **environment: str) -> None:
+    def start(self, *more: str, with_credentials: bool = True, **environment: str) -> None:
         """`more`: options beside those that all have."""
         keys = self.directory.parent / "credentials"
         keys.write_text(f"[default]\naws_access_key_id = {KEY}\naws_secret_access_key = {SECRET}\n")
         words = [
             sys.executable, "-m", "deploy.cli", "manage", "--port", str(self.port), "--dir",
             str(self.directory),
-            "--cache-port", str(self.cache_port), "--network", self.network, "--credentials", str(keys),
-            *more,
+            "--cache-port", str(self.cache_port), "--network", self.network,
+            *["--credentials", str(keys)] * with_credentials, *more,
         ]  # fmt: skip
         log = self.directory.parent / "manage.log"
         process = self.process = ServerProcess(

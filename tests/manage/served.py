@@ -20,7 +20,7 @@ from manage.wire.dispatcher import Dispatcher
 from manage.wire.model import AwsService, Values
 from manage.wire.pages import API_LIMITS
 from node.network.http_server import serve
-from tests.manage.local import START_S
+from tests.manage.local import KEY, SECRET, START_S
 from tests.manage.world import Driver
 
 _SERVICES = {name: AwsService(name) for name in SERVICES}
@@ -43,7 +43,7 @@ def served(driver: Driver) -> Iterator[Any]:
             dispatcher = Dispatcher(
                 list(_SERVICES.values()),
                 perform,
-                driver.settings.access_keys,
+                {KEY: SECRET},
                 driver.settings.region,
                 driver.settings.other_regions,
             )
@@ -58,8 +58,8 @@ def served(driver: Driver) -> Iterator[Any]:
             service,
             endpoint_url=f"http://127.0.0.1:{port}",
             region_name=region,
-            aws_access_key_id="any",
-            aws_secret_access_key="any",
+            aws_access_key_id=KEY,
+            aws_secret_access_key=SECRET,
             config=Config(retries={"max_attempts": 0}, read_timeout=START_S),
         )
 

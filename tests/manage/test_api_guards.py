@@ -20,6 +20,7 @@ from manage.wire.pages import API_LIMITS, with_pages
 from manage.wire.signature import SKEW_S, check_signature
 from node.monitoring.http import HttpResponse
 from node.network.http_server import RawRequest, Response, serve
+from tests.manage.local import KEY
 from tests.manage.served import served
 from tests.manage.world import Driver, World
 
@@ -102,28 +103,24 @@ async def api(request):
 
 
 @pytest.mark.parametrize(
-    ("line", "client", "origin", "signed", "status"),
+    ("line", "client", "status"),
     [
-        ("GET /console?a=?", "127.0.0.1", False, False, 200),
-        ("GET /console", "192.0.2.1", False, True, 403),
-        ("POST /act", "127.0.0.1", True, False, 200),
-        ("POST /act", "192.0.2.1", True, True, 403),
-        ("GET /console?broken", "127.0.0.1", False, False, 500),
-        ("GET /act", "127.0.0.1", False, False, 202),
-        ("POST /", "127.0.0.1", True, False, 403),
-        ("POST /", "192.0.2.1", True, True, 202),
+        ("GET /console?a=?", "127.0.0.1", 200),
+        ("GET /console", "192.0.2.1", 403),
+        ("POST /act", "127.0.0.1", 200),
+        ("POST /act", "192.0.2.1", 403),
+        ("GET /console?broken", "127.0.0.1", 500),
+        ("GET /act", "127.0.0.1", 202),
+        ("POST /", "192.0.2.1", 202),
     ],
 )
-async def test_the_console_is_local_and_web_pages_cannot_use_an_unsigned_api(
-    line, client, origin, signed, status
-):
+async def test_the_console_is_local_and_all_else_goes_to_the_api(line, client, status):
     async def page(request):
         assert request.query != "broken"
         return HttpResponse("")
 
-    answer = with_pages({"/console": page, "POST /act": page}, api, signed=signed)
-    headers = {"origin": "https://example.org"} if origin else {}
-    assert (await answer(RawRequest(*line.split(), headers, b"", client))).status == status
+    answer = with_pages({"/console": page, "POST /act": page}, api)
+    assert (await answer(RawRequest(*line.split(), {}, b"", client))).status == status
 
 
 @pytest.fixture
@@ -186,6 +183,6 @@ def test_the_audit_log_names_the_access_key_of_each_change_and_no_secret(caplog)
         with pytest.raises(api.exceptions.UserAlreadyExistsFault):
             api.create_user(**user)
     done, refused = (each.getMessage() for each in caplog.records if each.name == "grapevine.audit")
-    assert done.startswith("user=any client=127.0.0.1")
+    assert done.startswith(f"user={KEY} client=127.0.0.1")
     assert ("result=ok command: CreateUser UserId:app" in done, "pppp" in done) == (True, False)
     assert refused.endswith("result=refused command: CreateUser UserId:app UserName:app")

@@ -9,16 +9,13 @@ from pathlib import Path
 import pytest
 import redis
 
-from console.pages import static_pages
 from manage.console import ManagedConsole
 from manage.manager import Manager
 from manage.metrics_store import MetricsStore
 from manage.settings import ManagerSettings
 from manage.state import ManagerState
 from manage.step_executor import StepExecutor
-from manage.wire.pages import with_pages
 from node.monitoring.http import HttpRequest
-from node.network.http_server import RawRequest, Response
 from tests.console.visit import Page
 from tests.manage.local import KEY, SECRET, LocalManager, running_manager, wait_status
 from tests.manage.world import World
@@ -32,12 +29,12 @@ NEW = {
 }  # fmt: skip
 
 
-def console(directory: Path, secrets_of: dict[str, str] | None = None) -> ManagedConsole:
+def console(directory: Path) -> ManagedConsole:
     """Of a manager without clusters, which does nothing."""
     settings = ManagerSettings(directory, "secret")
     executor = StepExecutor(settings, World())
     return ManagedConsole(
-        Manager(ManagerState(), settings, executor, MetricsStore(None)), executor, secrets_of
+        Manager(ManagerState(), settings, executor, MetricsStore(None)), executor, {"AKIA": "its secret"}
     )
 
 
@@ -57,7 +54,9 @@ async def say(pages: ManagedConsole, path: str, arguments: dict, **headers: str)
 
 async def test_invalid_requests_are_refused_before_confirmation(tmp_path: Path) -> None:
     pages = console(tmp_path)
-    token = (await say(pages, "state", {}))["token"]
+    login = {"user": "AKIA", "password": "its secret"}
+    cookie = (await say(pages, "POST login", login, **{"content-type": "application/json"}))["cookie"]
+    session = {"cookie": cookie, "x-token": (await say(pages, "state", {}, cookie=cookie))["token"]}
     for wrong, why in (
         ({"id": "no good"}, "letters, digits"),
         ({"node_type": "cache.huge"}, "cache.t2.micro"),
@@ -67,16 +66,16 @@ async def test_invalid_requests_are_refused_before_confirmation(tmp_path: Path) 
         ({"replicas": "9"}, "choose 0 to"),
         ({"shards": "many"}, "number of shards"),
     ):
-        body = await say(pages, "POST act", {**NEW, **wrong}, **{"x-token": token})
+        body = await say(pages, "POST act", {**NEW, **wrong}, **session)
         assert (body["status"], why in body.get("error", "")) == (409, True), body
-    body = await say(pages, "POST act", NEW, **{"x-token": token})
+    body = await say(pages, "POST act", NEW, **session)
     assert body["ask"].startswith("2 nodes start on this machine")
-    assert (await say(pages, "state", {}))["clusters"] == []
-    assert (await say(pages, "POST act", NEW))["status"] == 403
+    assert (await say(pages, "state", {}, **session))["clusters"] == []
+    assert (await say(pages, "POST act", NEW, cookie=cookie))["status"] == 403
 
 
-async def test_login_requires_an_access_key_when_credentials_are_set(tmp_path: Path) -> None:
-    pages = console(tmp_path, {"AKIA": "its secret"})
+async def test_login_requires_an_access_key(tmp_path: Path) -> None:
+    pages = console(tmp_path)
     assert "access key" in (await say(pages, "state", {}))["error"]
     json_type = {"content-type": "application/json"}
     for user, password in (("AKIA", "guessed"), ("", "its secret"), ("AKIB", "its secret"), ("AKIA", "")):
@@ -138,20 +137,3 @@ def test_an_operator_can_create_view_change_and_delete_a_cluster(manager: LocalM
     page.ask("act", {**asked, "typed": "prod", "sure": True})
     assert wait_job(page) == "prod is deleted."
     assert page.state()["clusters"] == []
-
-
-async def test_a_foreign_website_cannot_use_the_api() -> None:
-    """A form can be sent anywhere without asking; a browser says where it comes from."""
-
-    async def api(_request: RawRequest) -> Response:
-        return Response(200, "text/xml", b"done")
-
-    def asked(method: str, path: str, client: str = "127.0.0.1", **headers: str) -> RawRequest:
-        return RawRequest(method, path, {"host": "localhost", **headers}, b"", client)
-
-    unsigned, signed = (with_pages(static_pages(), api, signed=signed) for signed in (False, True))
-    assert (await unsigned(asked("POST", "/"))).status == 200
-    assert (await unsigned(asked("POST", "/", origin="http://evil.example"))).status == 403
-    assert (await signed(asked("POST", "/", origin="http://evil.example"))).status == 200
-    assert (await signed(asked("GET", "/console"))).content_type.startswith("text/html")
-    assert (await signed(asked("GET", "/console", "10.0.0.1"))).status == 403

@@ -7,6 +7,7 @@ import pytest
 
 from deploy.local.record import ClusterRecord, write_record
 from manage.backup import SAMPLES_FILE
+from manage.owner_key import OWNER_FILE
 from manage.state import save
 from tests.manage.groups import SINGLE, Prod
 from tests.manage.local import START_S
@@ -26,6 +27,15 @@ def complaint(directory, port, *options):
 def test_a_damaged_file_of_metrics_is_named(tmp_path):
     (tmp_path / SAMPLES_FILE).write_text("no database\n" * 100)
     assert f"{tmp_path / SAMPLES_FILE}: file is not a database. Move it away" in complaint(tmp_path, 0)
+
+
+@pytest.mark.parametrize(
+    ("secret", "mode", "why"), [("\n", 0o600, "is empty"), ("known", 0o640, "is open to other users")]
+)
+def test_a_key_that_others_could_know_is_refused(tmp_path, secret, mode, why):
+    (tmp_path / OWNER_FILE).write_text(secret)
+    (tmp_path / OWNER_FILE).chmod(mode)
+    assert f"{tmp_path / OWNER_FILE} {why}: delete it" in complaint(tmp_path, 0)
 
 
 def test_the_network_of_the_groups_is_remembered_and_cannot_change(tmp_path):

@@ -325,14 +325,12 @@ def test_tls_must_be_preferred_before_it_is_required(prod: Driver) -> None:
         modify(TransitEncryptionMode="preferred")
 
 
-def test_tokens_need_keys_to_be_checked_with() -> None:
+def test_a_user_with_tokens_is_named_as_its_id() -> None:
     wanted = {
         "UserId": "app", "UserName": "app", "Engine": "redis", "AccessString": "on ~* +@all",
         "AuthenticationMode": {"Type": "iam"},
     }  # fmt: skip
-    with pytest.raises(Fault, match="--credentials"):
-        Driver(World(), SETTINGS).call("CreateUser", **wanted)
-    driver = Driver(World(), ManagerSettings(Path("/somewhere"), "secret", access_keys={"KEY": "x"}))
+    driver = Driver(World(), SETTINGS)
     with pytest.raises(Fault, match="the same as UserId"):
         driver.call("CreateUser", **(wanted | {"UserName": "other"}))
     driver.call("CreateUser", **wanted)

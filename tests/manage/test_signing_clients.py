@@ -1,4 +1,4 @@
-"""boto3 against a manager with credentials: each service has its own signing name and protocol."""
+"""boto3 against a manager: each service has its own signing name and protocol."""
 
 from pathlib import Path
 
@@ -29,7 +29,7 @@ CALLS = {
 @pytest.mark.slow
 @pytest.mark.parametrize("service", SERVICES)
 def test_every_service_accepts_the_managers_region_only(service):
-    settings = ManagerSettings(Path("/somewhere"), "secret", region="eu-west-1", access_keys={"any": "any"})
+    settings = ManagerSettings(Path("/somewhere"), "secret", region="eu-west-1")
     with served(Driver(World(), settings)) as client:
         assert CALLS[service](client(service, "eu-west-1"))["ResponseMetadata"]["HTTPStatusCode"] == 200
         with pytest.raises(ClientError, match="set the client's region to eu-west-1"):

@@ -162,8 +162,8 @@ def form(action: str, **more: str) -> str:
     return urlencode({"Action": action, "Version": "2015-02-02", **more})
 
 
-async def answered(request: RawRequest, keys: dict[str, str] | None = KEYS) -> tuple[int, str]:
-    response = await Dispatcher([SERVICES["elasticache"]], perform, keys, "local").answer(request)
+async def answered(request: RawRequest) -> tuple[int, str]:
+    response = await Dispatcher([SERVICES["elasticache"]], perform, KEYS, "local").answer(request)
     return response.status, response.body.decode()
 
 
@@ -226,10 +226,6 @@ async def test_a_body_that_was_changed_is_refused() -> None:
         request.method, request.target, request.headers, form("DeleteReplicationGroup").encode()
     )
     assert "SignatureDoesNotMatch" in (await answered(changed))[1]
-
-
-async def test_without_keys_any_signature_will_do() -> None:
-    assert (await answered(signed(form("DescribeReplicationGroups"), secret="x"), None))[0] == 200
 
 
 def test_faults_have_the_codes_of_the_model() -> None:
