@@ -8,7 +8,9 @@ import pytest
 import redis
 
 from client.ports import free_ports
-from console.pages import Console
+from console.authentication import for_this_machine
+from console.pages import Console, static_pages
+from node.monitoring.http import HttpRequest
 from tests.cluster.local import running_cluster
 
 SIDECAR = "127.0.0.6"  # a service mesh delivers the requests of other pods from there
@@ -22,6 +24,14 @@ def ask(port: int, page: str, source: str) -> tuple[int, str]:
         link.request(method or "GET", path, LOGIN if method else None, {"Content-Type": "application/json"})
         reply = link.getresponse()
         return reply.status, reply.read().decode()
+
+
+@pytest.mark.parametrize(
+    ("client", "status"), [("127.0.0.1", 200), ("::1", 200), ("192.0.2.1", 200), ("192.0.2.2", 403)]
+)
+async def test_a_local_client_may_come_from_the_bound_address(client, status):
+    page = for_this_machine(static_pages(), ["192.0.2.1"])["/console"]
+    assert (await page(HttpRequest(client=client))).status == status
 
 
 @pytest.mark.slow
