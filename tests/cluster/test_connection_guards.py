@@ -95,7 +95,9 @@ def expected(guards, door, way, machine, certificate):
     if way in HTTP:
         if "http-allow" in guards and machine == STRANGER:
             return "closed"
-        return "denied" if way != "metrics" and (machine != HERE or "tls-auth-clients" in guards) else "served"
+        return (
+            "denied" if way != "metrics" and (machine != HERE or "tls-auth-clients" in guards) else "served"
+        )
     if is_protected or ("client-allow" in guards and machine == STRANGER):
         return "closed" if door.is_tls else "denied"
     if "tls-auth-clients" in guards and door.is_tls and certificate in ("", FORGED, EXPIRED):
