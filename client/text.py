@@ -9,8 +9,6 @@ from client.resp import ErrorReply, Reply
 
 WORD_CHARS_MAX: Final = 100
 REPLY_CHARS_MAX: Final = 100_000
-CELL_BYTES_MAX: Final = 16_384  # of a name or value that the page can address or edit
-PREVIEW_BYTES: Final = 200  # of a longer one
 _ESCAPE: Final = re.compile(rb"\\(x[0-9a-fA-F]{2}|\\)?")
 
 
@@ -55,13 +53,6 @@ def unescape(text: str) -> bytes:
         return b"\\" if found[1] == b"\\" else bytes.fromhex(found[1][1:].decode())
 
     return _ESCAPE.sub(byte, text.encode())
-
-
-def cell(data: bytes, *, lines: bool = False) -> dict[str, object]:
-    """A name or value for a table. Unless it is `whole`, its `text` is only the beginning."""
-    whole = len(data) <= CELL_BYTES_MAX
-    text = escape(data if whole else data[:PREVIEW_BYTES], lines=lines)
-    return {"text": text, "bytes": len(data), "whole": whole}
 
 
 def many(count: int, noun: str) -> str:

@@ -16,6 +16,7 @@ indexes          search indexes and trial queries
 namespaces       lists namespaces and makes one
 users            ACL users and refused requests
 command_box      runs typed commands
+text             bytes as the page shows them and as the user types them (pure)
 sessions         login sessions (pure); authentication applies them to HTTP requests
 cluster, pages   the HTTP handlers
 static/          the page itself, without a build step; uPlot.* are the unchanged files of uPlot 1.6.32

@@ -11,6 +11,7 @@ from client.text import many
 from console.actions import ActionFailed, ConfirmedAction
 from console.authentication import HttpRefusal, Json
 from console.data_connection import bytes_argument
+from console.text import undoubled
 from deploy.activity.disconnection import RECONNECTS, Disconnection, Selection
 from deploy.activity.polls import Poll, poll
 from deploy.activity.rates import activity_between
@@ -44,6 +45,8 @@ class ClientsView:
             listed = sum(len(each.connections) for each in now.counts.values())
             self._due_s = trio.current_time() + max(INTERVAL_S_MIN, listed / LISTED_PER_S)
             self._before, self._shown = now, activity.to_json(ROWS_MAX)
+            for row in (*self._shown["users"], *self._shown["clients"]):
+                row |= {name: undoubled(text) for name, text in row.items() if isinstance(text, str)}
             return self._shown
 
 

@@ -11,11 +11,12 @@ from client.connection import REDIRECTS_MAX, Connection, NoAnswer
 from client.inspection.databases import enter_database, layout_of, slot_in
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply, encode_command
-from client.text import plain, unescape
+from client.text import plain
 from client.topology import Address, moved_target
 from client.units import size
 from console.actions import primaries
 from console.authentication import HttpRefusal, Json
+from console.text import bytes_of
 from gossip.slots import slot_of
 
 RECEIVED_BYTES_MAX: Final = 4 << 20  # over one connection, which serves one HTTP request
@@ -197,11 +198,11 @@ def database_argument(arguments: Json) -> int:
 
 
 def bytes_argument(arguments: Json, name: str, default: str | None = None) -> bytes:
-    """The bytes of an argument that is written as by `client.text.escape`. Raises HttpRefusal."""
+    """The bytes of an argument that is written as by `text_of`. Raises HttpRefusal."""
     text = arguments.get(name, default)
     if not isinstance(text, str):
         raise HttpRefusal(400, f"{name} is missing, or is not text")
     try:
-        return unescape(text)
+        return bytes_of(text)
     except ValueError as error:
         raise HttpRefusal(400, f"{name}: {error}") from None

@@ -7,7 +7,7 @@ from typing import Final
 
 from client.inspection.node_view import Views
 from client.resp import ErrorReply, Reply
-from client.text import cell, escape, plain
+from client.text import plain
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (
     as_bytes,
@@ -20,6 +20,7 @@ from console.data_connection import (
     number_argument,
     open_database,
 )
+from console.text import cell, text_of
 
 INDEXES_MAX: Final = 100
 PAGE_KEYS: Final = 20
@@ -38,12 +39,12 @@ async def list_indexes(members: Views, arguments: Json) -> Json:
 
 def _index(name: bytes, reply: Reply) -> Json:
     if isinstance(reply, ErrorReply):
-        return {"name": escape(name), "error": plain(reply.text.encode(), 500)}
+        return {"name": text_of(name), "error": plain(reply.text.encode(), 500)}
     info = as_fields(reply)
     definition = as_fields(info["index_definition"])
     fields = [[plain(as_bytes(word)) for word in as_list(each)] for each in as_list(info["attributes"])]
     return {
-        "name": escape(name),
+        "name": text_of(name),
         "on": as_bytes(definition["key_type"]).decode(),
         "prefixes": [plain(as_bytes(each)) for each in as_list(definition["prefixes"])],
         "fields": [

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from client.text import CELL_BYTES_MAX, cell, escape, plain
+from client.text import plain
 from console.authentication import HttpRefusal, Json
 from console.data_connection import DataConnection, as_bytes, as_int, as_list, bytes_argument, number_argument
+from console.text import CELL_BYTES_MAX, cell, text_of
 
 JSON_TYPE: Final = "ReJSON-RL"
 PAGE_CHILDREN: Final = 50
@@ -86,6 +87,6 @@ async def json_children(node: DataConnection, key: bytes, arguments: Json) -> Js
 
 def _row(name: bytes, path: bytes, kind: bytes, memory_bytes: int, value: bytes | None) -> Json:
     return {
-        "name": plain(name), "path": escape(path), "kind": kind.decode(), "bytes": memory_bytes,
+        "name": plain(name), "path": text_of(path), "kind": kind.decode(), "bytes": memory_bytes,
         "value": None if value is None else cell(value),
     }  # fmt: skip

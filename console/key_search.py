@@ -11,7 +11,6 @@ import trio
 from client.inspection.cluster_view import build_rows
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply
-from client.text import cell
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (
     DataConnection,
@@ -23,7 +22,7 @@ from console.data_connection import (
     open_database,
     open_key,
 )
-from deploy.operations.pattern_deletion import glob_of
+from console.text import cell, typed_glob
 from gossip.slots import slot_of
 
 PAGE_KEYS: Final = 50  # a page ends with the SCAN step that reaches this number
@@ -39,7 +38,7 @@ def glob_argument(arguments: Json) -> bytes:
     pattern = str(arguments.get("pattern") or "*")
     if len(pattern) > PATTERN_CHARS_MAX:
         raise HttpRefusal(400, f"a pattern has at most {PATTERN_CHARS_MAX} characters")
-    return glob_of(pattern.encode("utf-8", "replace"))
+    return typed_glob(pattern)
 
 
 def literal_of(glob: bytes) -> bytes | None:

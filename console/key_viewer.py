@@ -8,7 +8,7 @@ from typing import Final
 
 from client.inspection.node_view import Views
 from client.resp import Reply
-from client.text import CELL_BYTES_MAX, cell, escape, plain
+from client.text import plain
 from client.units import size
 from console.authentication import HttpRefusal, Json
 from console.data_connection import (
@@ -25,7 +25,7 @@ from console.data_connection import (
 )
 from console.json_tree import JSON_TYPE, json_children
 from console.key_search import describe, literal_of
-from deploy.operations.pattern_deletion import glob_of
+from console.text import CELL_BYTES_MAX, cell, text_of, typed_glob
 
 PAGE_ITEMS: Final = 50
 PAGE_BYTES: Final = 256_000  # a key with larger items gets shorter pages
@@ -56,7 +56,7 @@ class OpenKey:
 
     @property
     def glob(self) -> bytes:
-        return glob_of(str(self.arguments.get("match") or "*").encode("utf-8", "replace"))
+        return typed_glob(str(self.arguments.get("match") or "*"))
 
     async def scan(self, command: str, count: int, *options: str) -> tuple[list[bytes], str]:
         """Scans until it has `count` names, or for a limited number of steps. Returns the next cursor too."""
@@ -104,7 +104,7 @@ async def _string(opened: OpenKey) -> Json:
     start, length = number_argument(opened.arguments, "at"), await opened.length("STRLEN")
     data = as_bytes(await opened.node.ask("GETRANGE", opened.key, start, start + CELL_BYTES_MAX - 1))
     return {
-        "length": length, "start": start, "hex": data.hex(), "text": escape(data, lines=True),
+        "length": length, "start": start, "hex": data.hex(), "text": text_of(data, lines=True),
         "whole": len(data) == length, "next": _following(start + CELL_BYTES_MAX, length),
     }  # fmt: skip
 
@@ -222,7 +222,7 @@ async def _vector_set(opened: OpenKey) -> Json:
     return await _facts(opened, "VINFO") | {
         "length": await opened.length("VCARD"),
         "rows": [{"item": cell(as_bytes(name))} for name in found],
-        "next": f"({escape(as_bytes(found[-1]))}" if len(found) == PAGE_ITEMS else "",
+        "next": f"({text_of(as_bytes(found[-1]))}" if len(found) == PAGE_ITEMS else "",
     }
 
 

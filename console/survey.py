@@ -21,10 +21,11 @@ from client.call import connect
 from client.connection import NoAnswer
 from client.inspection.node_view import Views
 from client.resp import Reply
-from client.text import cell, escape, plain
+from client.text import plain
 from client.topology import Address
 from console.authentication import HttpRefusal
 from console.data_connection import DataConnection, as_bytes, as_list, open_database
+from console.text import cell, literal_pattern, text_of
 from deploy.operations.monitor import parse_lines
 
 SAMPLED_COMMANDS_MAX: Final = 1_000
@@ -124,7 +125,7 @@ class Survey:
                 pattern = pattern_of(prefix)
                 rows[prefix] = {
                     "prefix": plain(prefix), "part": size / max(1, self.size_bytes), "bytes": size,
-                    "keys": level.keys[prefix], "pattern": pattern, "text": pattern and escape(prefix),
+                    "keys": level.keys[prefix], "pattern": pattern, "text": pattern and text_of(prefix),
                     "within": within[:INNER_ROWS_MAX],
                 }  # fmt: skip
         return list(rows.values())[:ROWS_MAX]
@@ -134,7 +135,7 @@ def pattern_of(prefix: bytes) -> str:
     """The key browser's pattern for a prefix; '' if there is none."""
     if prefix == NO_PREFIX or len(prefix) > PATTERN_BYTES_MAX:
         return ""
-    return re.sub(r"[*?\[]", r"\\\g<0>", escape(prefix)) + "*"
+    return f"{literal_pattern(prefix)}*"
 
 
 def prefixes_of(key: bytes) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-// The key browser. Names and values arrive as escaped text (see client/text.py), and go back in that form.
+// The key browser. Names and values arrive as escaped text (see console/text.py), and go back in that form.
 "use strict";
 
 const TYPES = { string: "string", hash: "hash", list: "list", set: "set", zset: "sorted set", stream: "stream", "ReJSON-RL": "JSON", bloomfltr: "Bloom filter", vectorset: "vector set" };
@@ -67,7 +67,7 @@ async function change(head, what, fields, text) {
 
 const edit = (head, item, old, label) => change(head, { change: "edit", item, old },
   [{ name: "value", label, value: old, lines: head.type !== "zset", spellcheck: "false" }],
-  head.type === "zset" ? `Change the score of ${item}.` : "Write a backslash as \\\\, and any byte as \\xff.");
+  head.type === "zset" ? `Change the score of ${item}.` : "Write any byte as \\xff.");
 
 function rowButtons(head, { item, value }) {
   const editable = item.whole && value?.whole && may(EDITS[head.type]);

@@ -15,9 +15,11 @@ from client.topology import Address
 from client.units import size
 from console.actions import ActionFailed, plan
 from console.command_box import CannotRun, hints, is_for_all_shards, read_line, why_ask
+from console.key_search import literal_of
 from console.members import Sample, between, percentile, read_histogram
 from console.sessions import IDLE_S, SESSIONS_MAX, LoginSessions, is_here, is_ours
 from console.survey import PREFIXES_MAX, Survey, prefixes_of
+from console.text import bytes_of, literal_pattern, text_of, typed_glob
 
 # -- rates
 
@@ -197,6 +199,15 @@ def test_escaped_bytes_are_printable_and_come_back(data: bytes, lines: bool) -> 
     text = escape(data, lines=lines)
     assert (text.replace("\n", "") if lines else text).isprintable()
     assert unescape(text) == data
+
+
+@given(
+    st.lists(st.sampled_from([b"\\", b"x", b"5c", b"fF", b"*", b"[", b"-", b"\n"]) | st.binary(max_size=2))
+)
+def test_shown_text_leads_back_to_its_bytes(parts: list[bytes]) -> None:
+    data = b"".join(parts)
+    assert text_of(data).isprintable()
+    assert bytes_of(text_of(data)) == literal_of(typed_glob(literal_pattern(data))) == data
 
 
 def test_a_survey_lists_the_largest_keys_and_prefixes() -> None:

@@ -11,8 +11,8 @@ import pytest
 import redis
 
 from client.ports import free_ports
-from client.text import CELL_BYTES_MAX, escape
 from console.key_viewer import VIEWERS
+from console.text import CELL_BYTES_MAX, text_of
 from gossip.slots import slot_of
 from tests.cluster.access import PASSWORD
 from tests.cluster.local import LocalCluster, grapevine, running_cluster
@@ -105,8 +105,8 @@ def test_any_bytes_can_be_found_read_and_changed_in_any_database(
     selected = database(cluster, number)
     for key in (BINARY, b"", b"\\xff"):
         selected.set(key, BINARY, ex=1_000)
-    assert names(page, db=number) == sorted(map(escape, (BINARY, b"", b"\\xff")))
-    assert names(page, db=number, pattern="\\x00*") == [escape(BINARY)]
+    assert names(page, db=number) == sorted(map(text_of, (BINARY, b"", b"\\xff")))
+    assert names(page, db=number, pattern="\\x00*") == [text_of(BINARY)]
     assert names(page, db=1) == []
     for key in names(page, db=number):
         shown = page.ask("key", {"key": key, "db": number})
@@ -168,6 +168,22 @@ def test_a_json_document_opens_level_by_level(client: redis.Redis, page: Page) -
     assert json.loads(client.execute_command("JSON.GET", "doc")) == document
     assert page.ask("key", {"key": "wide"})["unlisted"]
     assert page.ask("key", {"key": "wide", "match": "m77"})["rows"][0]["value"]["text"] == "77"
+
+
+def test_backslashes_are_shown_and_typed_as_they_are(client: redis.Redis, page: Page) -> None:
+    name, text = r"App\Models\User:1", r'"C:\\temp \"a\"\n"'
+    client.execute_command("JSON.SET", name, "$", f"[{text}]")
+    client.hset("hash", name, text)
+    assert names(page, pattern=name) == names(page, pattern=r"App\M*") == [name]
+    (field,) = page.ask("key", {"key": "hash", "match": name})["rows"]
+    (leaf,) = page.ask("key", {"key": name})["rows"]
+    assert (field["item"]["text"], field["value"]["text"], leaf["value"]["text"]) == (name, text, text)
+
+    page.do(name="key", change="edit", key=name, item=leaf["path"], old=text, value=r'"\\host\n"')
+    assert json.loads(client.execute_command("JSON.GET", name)) == ["\\host\n"]
+
+    client.client_setname(name)
+    wait_until(lambda: name in [each["name"] for each in page.ask("clients")["clients"]], "it is listed")
 
 
 def test_large_values_stay_on_the_node(cluster: LocalCluster, client: redis.Redis, page: Page) -> None:
@@ -248,7 +264,6 @@ def test_bad_input_gets_a_reason_and_changes_nothing(client: redis.Redis, page: 
     change = {"name": "key", "key": "z", "sure": True}
     for path, arguments, status, reason in (
         ("key", {}, 400, "key is missing"),
-        ("key", {"key": "a\\b"}, 400, "backslash"),
         ("key", {"key": "\ud800"}, 400, "surrogate"),
         ("key", {"key": "z", "at": "-1"}, 400, "whole number"),
         ("key", {"key": "z", "db": 99}, 409, "out of range"),
