@@ -36,5 +36,9 @@ def duration(seconds: float) -> str:
 
 
 def percent(part: float) -> str:
-    """`78%`. Near 0 and 1, where a point matters most, it has a decimal: `99.6%`."""
+    """`78%`. Near 0 and 1, where a point matters most, it has a decimal: `99.6%`. It never rounds to them."""
+    if 0 < part < 0.001:
+        return "<0.1%"
+    if 0.999 < part < 1:
+        return ">99.9%"
     return f"{round(100 * part, 0 if 0.01 <= part <= 0.9 else 1):g}%"

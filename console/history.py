@@ -158,7 +158,8 @@ def _merged(name: str, values: Iterable[float]) -> float | None:
     known = [value for value in values if not math.isnan(value)]
     if not known:
         return None
-    return round(max(known) if name in PEAKS else sum(known) / len(known), 4)
+    value = max(known) if name in PEAKS else sum(known) / len(known)
+    return value if value < 1 else round(value, 2)  # a ratio must not become 0 or 1
 
 
 def _figures(nodes: Sequence[tuple[NodeView, SampleRates]], router_clients: int = 0) -> Sequence[float]:

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 import trio
 
 from client.inspection.cluster_view import Row
+from client.units import percent
 from console.actions import ActionFailed, ConfirmedAction
 from node.network.boundary import boundary
 
@@ -69,7 +70,7 @@ class JobReporter:
         self._job = job
 
     def progress(self, text: str, part: float | None = None) -> None:
-        self._job["text"] = text if part is None else f"{text} ({part:.0%})"
+        self._job["text"] = text if part is None else f"{text} ({percent(part)})"
 
     def note(self, text: str) -> None:
         self._job["text"] = text

@@ -293,7 +293,7 @@ def _full_namespaces(shards: Sequence[NodeView]) -> Iterator[Finding]:
     for (name, limit), places in sorted(full.items()):
         most = max(part for part, _ in places)
         yield Finding(
-            f"namespace {name} may not evict, and uses {most:.0%} of {limit} on"
+            f"namespace {name} may not evict, and uses {percent(most)} of {limit} on"
             f" {_named([view for _, view in places])}",
             f"Its writes fail when it is full. Raise {limit}, or delete some of its keys.",
             urgent=most >= 1,

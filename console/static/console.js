@@ -105,10 +105,12 @@ function enter() {
 
 // ---------------------------------------------------------------------------------------------- numbers
 
-const count = (value) => value === null || value === undefined ? "–" : value >= 1e6 ? `${(value / 1e6).toFixed(1)} M` : value >= 1e4 ? `${(value / 1e3).toFixed(1)} k` : `${Math.round(value)}`;
 const two = (value) => value >= 100 ? Math.round(value) : Number(value.toPrecision(2));
+const count = (value) => value === null || value === undefined ? "–" : value >= 1e6 ? `${(value / 1e6).toFixed(1)} M` : value >= 1e4 ? `${(value / 1e3).toFixed(1)} k` : `${two(value)}`;
 const time = (us) => us === null || us === undefined ? "–" : us < 1000 ? `${us} µs` : us < 1e6 ? `${two(us / 1000)} ms` : `${two(us / 1e6)} s`;
-const percent = (value) => value === null || value === undefined ? "–" : `${(100 * value).toFixed(value > 0.999 || value < 0.1 ? 1 : 0)}%`;
+// As in client/units.py: only none is 0%, and only all is 100%.
+const percent = (part) => part === null || part === undefined ? "–" : part > 0 && part < 0.001 ? "<0.1%" : part > 0.999 && part < 1 ? ">99.9%"
+  : `${Number((100 * part).toFixed(part < 0.01 || part > 0.9 ? 1 : 0))}%`;
 const clock = (ms) => new Date(ms).toLocaleString([], { dateStyle: new Date(ms).toDateString() === new Date().toDateString() ? undefined : "medium", timeStyle: "medium", hourCycle: "h23" });
 const age = (s) => s < 120 ? `${s} s` : s < 7200 ? `${Math.round(s / 60)} min` : s < 172800 ? `${Math.round(s / 3600)} h` : `${Math.round(s / 86400)} days`;
 const many = (count, what) => `${count} ${what}${count === 1 ? "" : "s"}`;

@@ -3,17 +3,16 @@
 
 const HISTORY_MS = 10000; // the server adds a point this often
 const CHART_HEIGHT = 170;
-const rate = (value) => value < 10 ? `${Number(value.toFixed(2))}` : count(value);
 const ACCOUNTS = ["keys", "indexes", "fragmentation", "clients", "replication", "snapshots", "scripts", "queries", "namespaces", "forecast", "old_copy", "process"];
 const CHARTS = [
-  { title: "Requests per second", format: rate, lines: { requests_s: "requests" } },
+  { title: "Requests per second", format: count, lines: { requests_s: "requests" } },
   { title: "Latency", format: (us) => time(Number(us.toPrecision(3))), lines: { p50_us: "p50", p99_us: "p99" } },
-  { title: "Hit ratio", format: (part) => `${Number((100 * part).toFixed(1))}%`, lines: { hit_ratio: "hits" }, top: 1 },
+  { title: "Hit ratio", format: percent, lines: { hit_ratio: "hits" }, top: 1 },
   { title: "Memory of the primaries by account", format: size, lines: Object.fromEntries(ACCOUNTS.map((name) => [`account_${name}`, name.replace("_", " ")])), optional: true },
-  { title: "Evictions per second", format: rate, lines: { evictions_s: "evictions" } },
-  { title: "Clients", format: rate, lines: { clients: "connections" } },
+  { title: "Evictions per second", format: count, lines: { evictions_s: "evictions" } },
+  { title: "Clients", format: count, lines: { clients: "connections" } },
   { title: "Replication lag", format: size, lines: { lag_bytes: "slowest replica" } },
-  { title: "Keys", format: rate, lines: { keys: "keys" } },
+  { title: "Keys", format: count, lines: { keys: "keys" } },
 ];
 let past = null, pastAsked = { query: "", at: 0 }, plots = [];
 const switchedOff = new Set(); // the figures that the user has hidden by a click on the legend

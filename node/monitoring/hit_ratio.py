@@ -65,7 +65,8 @@ def _line(fields: Mapping[str, str]) -> str:
 
 
 def _share(part: float, whole: float) -> str:
-    return f"{min(max(part / whole, 0), 1) if whole else 0:.4f}"
+    margin = 0.0001 if 0 < part < whole else 0  # some must not read as none or all
+    return f"{min(max(part / whole, margin), 1 - margin) if whole else 0:.4f}"
 
 
 def _luck(counts: Counts) -> float:

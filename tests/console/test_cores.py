@@ -12,7 +12,7 @@ from client.login import Login
 from client.resp import ErrorReply
 from client.text import REPLY_CHARS_MAX, escape, format_reply, plain, unescape
 from client.topology import Address
-from client.units import size
+from client.units import percent, size
 from console.actions import ActionFailed, plan
 from console.command_box import CannotRun, hints, is_for_all_shards, read_line, why_ask
 from console.key_search import literal_of
@@ -22,6 +22,11 @@ from console.survey import PREFIXES_MAX, Survey, prefixes_of
 from console.text import bytes_of, literal_pattern, text_of, typed_glob
 
 # -- rates
+
+
+def test_only_none_is_0_percent_and_only_all_is_100() -> None:
+    parts = (0, 1e-6, 0.004, 0.5, 0.996, 0.99996, 1)
+    assert " ".join(map(percent, parts)) == "0% <0.1% 0.4% 50% 99.6% >99.9% 100%"
 
 
 def test_rates_cover_the_time_between_two_polls() -> None:

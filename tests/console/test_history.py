@@ -68,6 +68,15 @@ def test_it_is_bounded_and_merged_points_keep_their_peaks() -> None:
     assert len(history.to_json(CLUSTER, 0)["times"]) == 1
 
 
+def test_one_miss_keeps_the_hit_ratio_below_one() -> None:
+    history, busy = History(), poll(20)
+    for address, view in busy.items():
+        busy[address] = replace(view, info={**view.info, "keyspace_hits": "900000", "keyspace_misses": "251"})
+    at_once(history.record(poll(10), 10))
+    at_once(history.record(busy, 20))
+    assert 0.9999 < history.to_json(CLUSTER, 0)["series"]["hit_ratio"][1] < 1
+
+
 def test_failovers_and_scaling_are_marked_once() -> None:
     history, log = History(), ([b"time", 15_000, b"new-epoch", 2], [b"time", 16_000, b"outcome", b"lost"])
     fewer = [replace(view, lines=view.lines[:3]) for view in VIEWS[:3]]
