@@ -4,6 +4,7 @@ members          polls all members and computes rates
 advice           adds advice to the health reasons of client/ (pure)
 page_state       builds the JSON that the page renders (pure)
 actions          planned failover, backup, rebalance, parameters; scaling has its own module
+harm             warns of what an action or a typed command would evict
 jobs             runs long actions in the background
 survey           key analysis
 clients          the rates of users and clients, and closing their connections

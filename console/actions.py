@@ -17,7 +17,7 @@ import trio
 from client.call import call
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed
-from client.inspection.cluster_view import build_rows, parse_slot_text, slot_text
+from client.inspection.cluster_view import build_rows, missing_shards, parse_slot_text, slot_text
 from client.inspection.health import SPARES_ALLOWED, UNFIT, find_troubles, judge
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
@@ -48,6 +48,7 @@ class ConfirmedAction:
         long: it may take minutes, so it runs as a background job.
         typed: the text that the user must type to confirm; '' for none.
         audited: its words in the audit log; empty for the action's name and fields.
+        warned: `text` has its warnings already.
     """
 
     text: str
@@ -56,6 +57,7 @@ class ConfirmedAction:
     typed: str = ""
     audited: Sequence[bytes] = ()
     moves: Sequence[Move] = ()  # of slots, which need room at their targets
+    warned: bool = False
 
 
 def plan(name: str, fields: Mapping[str, str], members: Views) -> ConfirmedAction:
@@ -83,6 +85,12 @@ def primaries(members: Views) -> list[Address]:
         if isinstance(each, NodeView) and each.role == "primary" and (each.owned or not each.cluster)
     ]
     return sorted(found, key=str)
+
+
+def require_all_shards(members: Views) -> None:
+    """Raises ActionFailed if an action on all keys would count or reach only a part of them."""
+    if missing := missing_shards(members):
+        raise ActionFailed(f"{missing} Try again when all shards answer.")
 
 
 def _failover(node: str, members: Views) -> ConfirmedAction:
@@ -117,6 +125,7 @@ def _backup(members: Views) -> ConfirmedAction:
     found = primaries(members)
     if not found:
         raise ActionFailed("no primary serves slots, so there is nothing to back up")
+    require_all_shards(members)
     name = time.strftime("console-%Y-%m-%d-%H%M%S", time.gmtime())
     used = sum(
         each.data_bytes for where, each in members.items() if isinstance(each, NodeView) and where in found

@@ -75,4 +75,7 @@ async def plan_disconnection(members: Views, arguments: Json) -> ConfirmedAction
                 raise ActionFailed(text)
         return text
 
-    return ConfirmedAction(f"This closes {found}. Their requests under way fail. {RECONNECTS}", do)
+    text = f"This closes {found}. Their requests under way fail. {RECONNECTS}"
+    if found.failures:
+        text += f"\n\nThat leaves out {many(len(found.failures), 'member')}: {found.failures[-1]}"
+    return ConfirmedAction(text, do)

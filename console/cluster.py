@@ -5,12 +5,13 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, Protocol
 
 import trio
 
+from client.inspection.cluster_view import missing_shards
 from client.inspection.node_view import NodeView, Views
 from client.login import Login
 from client.resp import ErrorReply
@@ -22,6 +23,7 @@ from console.audit import action_words, list_audit, record
 from console.authentication import HttpRefusal, Json, Work
 from console.clients import ClientsView, plan_disconnection
 from console.data_connection import database_argument, holders, home_of_database, number_argument
+from console.harm import harm_of_action, harm_of_command, warnings
 from console.history import FROM_HISTOGRAM, KEPT_S, History
 from console.indexes import list_indexes, try_query
 from console.jobs import Jobs
@@ -32,7 +34,7 @@ from console.key_viewer import view_key
 from console.members import Sample, between, denied_commands, refusals_of, samples_of
 from console.namespaces import list_namespaces, plan_namespace
 from console.page_state import build_state
-from console.sessions import LoginSession
+from console.sessions import IDLE_S, LoginSession
 from console.survey import Survey, survey
 from console.users import list_users
 from node.command_table import CommandSpec
@@ -145,6 +147,8 @@ class ClusterPages:
         for login, each in list(self._user_views.items()):
             if now_s - each.at_s > CACHE_IDLE_S and not each.lock.locked():
                 del self._user_views[login]
+                if each.survey is not None and now_s - each.at_s < IDLE_S:  # a hidden tab does not poll
+                    self._user_views[login] = UserView(at_s=each.at_s, survey=each.survey)
         cached = self._user_views.setdefault(session.login, UserView(at_s=now_s))
         async with cached.lock:
             if trio.current_time() - cached.at_s >= FRESH_S or not cached.members:
@@ -158,8 +162,10 @@ class ClusterPages:
                 rates = {
                     str(at): between(cached.samples.get(each.run_id), each) for at, each in samples.items()
                 }
+                may_read = not any(refused for _, refused in map(refusals_of, views))
+                elections = self._history.elections(views) if may_read else []
                 # Many shards times many namespaces take long, and a router must go on voting and forwarding.
-                state = await trio.to_thread.run_sync(build_state, found, rates)
+                state = await trio.to_thread.run_sync(build_state, found, rates, elections)
                 cached.state = state | {"denied": await denied_commands(found)}
                 cached.members = found
                 cached.samples = {each.run_id: each for each in samples.values()}
@@ -224,7 +230,10 @@ class ClusterPages:
             else:
                 fields["name"] = fields.get("parameter", "")
                 action = await self._cluster.plan(name, fields, cached.members)
-            if arguments.get("sure") is True and name != "key":
+            if arguments.get("sure") is not True:
+                harm = await harm_of_action(name, fields, action, cached.members)
+                action = replace(action, text=action.text + harm)
+            elif name != "key":
                 cached.at_s -= FRESH_S  # the next poll must show the result
             body = await self._jobs.act(name, action, arguments)
             if "done" in body and name != "key":
@@ -238,8 +247,10 @@ class ClusterPages:
         cached, database = await self._observe(session), database_argument(arguments)
         places = holders(cached.members)
         if cached.survey is None or cached.survey.done:
-            cached.survey = Survey(database)
+            cached.survey = Survey(database, failures=list(filter(None, [missing_shards(cached.members)])))
             self._jobs.begin(partial(survey, cached.members, places, cached.survey))
+        elif cached.survey.database != database:
+            raise HttpRefusal(409, f"wait until the analysis of database {cached.survey.database} has ended")
         return {}
 
     async def _run_line(self, session: LoginSession, arguments: Json) -> Json:
@@ -258,8 +269,9 @@ class ClusterPages:
         in_cluster = any(isinstance(each, NodeView) and each.cluster for each in cached.members.values())
         if node == "primaries" and has_key and in_cluster:
             node = ""  # each primary would redirect to the key's owner, which would run it as often
+        missing = ""
         if node == "primaries" or (not node and command_box.is_for_all_shards(words, spec)):
-            chosen = primaries
+            chosen, missing = primaries, missing_shards(cached.members)
         elif node:
             chosen = [each for each in _answering(cached.members) if str(each) == node]
         else:
@@ -270,7 +282,11 @@ class ClusterPages:
         if arguments.get("sure") is not True and (why := command_box.why_ask(words, spec)):
             where = "the node that has its key" if has_key and not node else ", ".join(map(str, chosen))
             where += f", in database {database}" if database and command_box.uses_database(spec) else ""
-            return {"ask": f"{why} It goes to {where}.", **echo}
+            try:
+                harm = warnings([missing] if missing else []) + await harm_of_command(words, cached.members)
+            except actions.ActionFailed as error:
+                raise HttpRefusal(409, str(error)) from None
+            return {"ask": f"{why} It goes to {where}.{harm}", **echo}
         replies: dict[Address, str] = {}
         results: set[str] = set()
 
@@ -288,7 +304,8 @@ class ClusterPages:
             is_script = spec.console == "script" and bool(spec.key_specs)  # only the node sees what it runs
             if public := [words[0].upper()] if is_script else spec.audited(words):
                 record(self._audit, session, public, database, "ok" if results == {"ok"} else UNCONFIRMED)
-        return {"replies": [{"node": str(each), "text": replies[each]} for each in chosen], **echo}
+        shown = [{"node": str(each), "text": replies[each]} for each in chosen]
+        return {"replies": shown + [{"node": "", "text": f"(incomplete) {missing}"}] * bool(missing), **echo}
 
 
 def _answering(members: Views) -> list[Address]:

@@ -9,7 +9,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from client.inspection.cluster_view import build_rows
+from client.inspection.cluster_view import build_rows, missing_shards
+from client.inspection.failover_history import ElectionReport
 from client.inspection.node_view import NodeView, Views
 from client.text import many
 from console.members import (
@@ -30,6 +31,7 @@ MEMBERS_PER_INTERVAL: Final = 30  # a larger cluster is polled less often, which
 POINTS_MAX: Final = KEPT_S // INTERVAL_S
 SHOWN_POINTS_MAX: Final = 360
 MARKS_MAX: Final = 200
+ELECTIONS_MAX: Final = 20
 CLUSTER: Final = ""  # in place of a shard's id
 ACCOUNTS: Final = (
     "keys", "indexes", "old_copy", "fragmentation", "clients", "replication", "snapshots", "scripts",
@@ -54,7 +56,7 @@ class Point:
 
 
 class History:
-    """At most POINTS_MAX points and MARKS_MAX marks, none older than KEPT_S.
+    """At most POINTS_MAX points and MARKS_MAX marks, none older than KEPT_S, and the latest elections.
 
     Attributes:
         interval_s: the time from one poll to the next.
@@ -64,6 +66,7 @@ class History:
         self.interval_s = INTERVAL_S
         self._points: deque[Point] = deque(maxlen=POINTS_MAX)
         self._marks: dict[tuple[float, str], str] = {}  # the kind, by time and text
+        self._won: list[ElectionReport] = []
         self._samples: dict[str, Sample] = {}
         self._shard_names: dict[str, str] = {}
         self._shape = ""
@@ -71,7 +74,7 @@ class History:
         self._slots_move = False
 
     def record(self, members: Views, unix_s: float) -> Steps[None]:
-        """Adds one poll. If no member answered, the charts get a gap."""
+        """Adds one poll. The cluster's charts get a gap while a shard is missing."""
         self.interval_s = INTERVAL_S * max(1, math.ceil(len(members) / MEMBERS_PER_INTERVAL))
         nodes = [each for each in members.values() if isinstance(each, NodeView) and each.role != "router"]
         samples = yield from samples_of(nodes)
@@ -101,7 +104,7 @@ class History:
             yield
             figures[shard] = _figures(shards[shard])
         yield
-        if rated:
+        if rated and not missing_shards(members):
             figures[CLUSTER] = _figures(rated, routed)
 
         yield
@@ -109,6 +112,17 @@ class History:
         while self._points[0].unix_s < unix_s - KEPT_S:
             self._points.popleft()
         self._mark(nodes, unix_s)
+        self.elections(nodes)
+
+    def elections(self, views: Iterable[NodeView]) -> list[ElectionReport]:
+        """The latest elections, newest first. Keeps the won ones, because a restart empties a log."""
+        found = {(each.unix_ms, each.node): each for each in self._won}
+        found |= {(each.unix_ms, each.node): each for view in views for each in failovers_of(view)}
+
+        # One that is under way has no time yet.
+        latest = sorted(found.values(), key=lambda each: (each.unix_ms > 0, -each.unix_ms))
+        self._won = [each for each in latest if each.unix_ms > 0 and each.ms("new-epoch")][:ELECTIONS_MAX]
+        return latest[:ELECTIONS_MAX]
 
     def _mark(self, nodes: Sequence[NodeView], unix_s: float) -> None:
         for entry in (each for view in nodes for each in failovers_of(view) if each.ms("new-epoch")):

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
-from collections import deque
+import secrets
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from itertools import count
 from typing import Any, Final, TypeAlias
 
 import trio
@@ -18,7 +18,7 @@ from node.network.boundary import boundary
 
 log = logging.getLogger("grapevine.console")
 
-JOBS_MAX: Final = 5
+JOBS_MAX: Final = 20  # that are done, and as many that have failed
 
 Json: TypeAlias = dict[str, Any]
 
@@ -27,8 +27,7 @@ class Jobs:
     """Runs actions and lists the latest jobs. Start `run` as a task first."""
 
     def __init__(self) -> None:
-        self._jobs: deque[Json] = deque(maxlen=JOBS_MAX)
-        self._ids = count(1)
+        self._jobs: list[Json] = []
         self._nursery: trio.Nursery | None = None
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -57,8 +56,17 @@ class Jobs:
             raise ActionFailed(f"nothing has changed: type {action.typed} to confirm")
         if not action.long:
             return {"done": await action.do(JobReporter({}))}
-        job: Json = {"id": next(self._ids), "text": f"The {name} job is running.", "state": "running"}
-        self._jobs.appendleft(job)
+
+        for state in ("done", "failed"):
+            for old in [each for each in self._jobs if each["state"] == state][JOBS_MAX:]:
+                self._jobs.remove(old)
+
+        job: Json = {
+            "id": secrets.token_hex(8),  # browsers remember it, also over a restart
+            "name": name, "time_ms": time.time_ns() // 10**6,
+            "text": f"The {name} job is running.", "state": "running",
+        }  # fmt: skip
+        self._jobs.insert(0, job)
         self.begin(partial(_carry_out, action, job))
         return {"done": job["text"], "job": job["id"]}
 

@@ -9,7 +9,7 @@ import trio
 from client.errors import Failed
 from client.inspection.node_view import NodeView, Views
 from client.text import many, plain
-from console.actions import ActionFailed, ConfirmedAction, primaries
+from console.actions import ActionFailed, ConfirmedAction, primaries, require_all_shards
 from console.authentication import Json
 from console.data_connection import bytes_argument, database_argument
 from console.key_search import glob_argument
@@ -32,6 +32,7 @@ async def plan_deletion(members: Views, arguments: Json) -> ConfirmedAction:
     kind, seeds = bytes_argument(arguments, "type", ""), primaries(members)
     if not seeds:
         raise ActionFailed("no primary answers")
+    require_all_shards(members)
     if any(isinstance(each, NodeView) and each.cluster for each in members.values()):
         del seeds[1:]  # one leads to the others
     named = f"{plain(glob)}{f' with type {plain(kind)}' if kind else ''} in database {database}"

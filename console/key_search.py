@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from client.inspection.cluster_view import build_rows
+from client.inspection.cluster_view import build_rows, missing_shards
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply
 from console.authentication import HttpRefusal, Json
@@ -59,7 +59,11 @@ async def search_keys(members: Views, arguments: Json) -> Json:
     database, kind = database_argument(arguments), bytes_argument(arguments, "type", "")
     glob = glob_argument(arguments)
     if (name := literal_of(glob)) is not None:
-        return {"keys": await _look_up(members, database, name, kind), "next": ""}
+        return {
+            "keys": await _look_up(members, database, name, kind),
+            "next": "",
+            "unsearched": missing_shards(members),
+        }
     places = holders(members)
     address, _, position = str(arguments.get("at") or f"{places[0]}/0").rpartition("/")
     if address not in map(str, places):
@@ -93,7 +97,7 @@ async def search_keys(members: Views, arguments: Json) -> Json:
         "keys": sorted(rows, key=lambda row: row["key"]["text"]),
         "next": f"{places[0]}/{cursor.decode()}" if places else "",
         "omitted": refused,
-        "unsearched": _shards_without_primary(members),
+        "unsearched": missing_shards(members),
     }
 
 
@@ -105,12 +109,6 @@ async def _look_up(members: Views, database: int, key: bytes, kind: bytes) -> li
         if error.status != 404:
             raise
         return []
-
-
-def _shards_without_primary(members: Views) -> list[int]:
-    rows = build_rows(members)
-    served = {row.shard for row in rows if row.role == "primary"}
-    return sorted({row.shard for row in rows if row.shard} - served)
 
 
 async def types_of(node: DataConnection, keys: Sequence[bytes]) -> tuple[dict[bytes, str], int]:

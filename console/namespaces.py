@@ -8,17 +8,18 @@ import trio
 
 from client.errors import Failed
 from client.inspection.cluster_view import ClusterView
-from client.inspection.namespace_usage import node_usage, total_usage
+from client.inspection.namespace_usage import total_usage
 from client.inspection.node_view import Views
 from client.text import plain
 from console.actions import ActionFailed, ConfirmedAction
-from console.authentication import Json
+from console.authentication import HttpRefusal, Json
 from console.data_connection import (
     bytes_argument,
     database_argument,
     holders,
     open_member,
 )
+from console.harm import warnings
 from console.members import denied_commands
 from console.survey import pattern_of
 from deploy.advice.hit_ratio import hit_ratio_advice
@@ -26,7 +27,7 @@ from deploy.local.report import Reporter
 from deploy.operations.namespaces import (
     OPTIONS,
     changed,
-    check_quota,
+    check_quotas,
     parse_listing,
     read_definitions,
     set_words,
@@ -50,7 +51,6 @@ def _table(members: Views, definitions: dict[str, Definition]) -> Json:
     usages = total_usage(each.info for each in ClusterView.of(members).shards())
     advice = hit_ratio_advice(members)
     return {
-        "incomplete": advice.status == "incomplete",
         "namespaces": [
             {
                 "name": name,
@@ -96,17 +96,20 @@ async def plan_namespace(members: Views, arguments: Json) -> ConfirmedAction:
     options = {each: value for each in OPTIONS if (value := _field(arguments, each).strip())}
     old = new = None
     try:
+        present = await read_definitions(shards)
         if not change:
             prefixes = tuple(filter(None, [_field(arguments, "prefix")]))
             new = changed(Definition(name, database_argument(arguments), prefixes), options)
-            if name in dict(node_usage(shards[0].info)):
+            if name in present:
                 raise ActionFailed(f"namespace {name} exists: choose another name, or edit that one")
-        elif (old := (await read_definitions(shards)).get(name)) is None:
+        elif (old := present.get(name)) is None:
             raise ActionFailed(f"there is no namespace {name}")
         elif change != "delete":
             new = changed(Definition(name, old.database, old.prefixes), options)
-    except (BadValue, Failed) as error:
+    except BadValue as error:
         raise ActionFailed(str(error)) from None
+    except Failed as error:
+        raise HttpRefusal.of_member(str(error)) from None
     words = ("DEL", name) if new is None else ("SET", *set_words(new))
 
     async def do(_reporter: Reporter) -> str:
@@ -115,11 +118,12 @@ async def plan_namespace(members: Views, arguments: Json) -> ConfirmedAction:
                 await node.ask("NAMESPACE", *map(_bytes, words))
         return f"Namespace {name} is {'deleted' if new is None else 'defined'}."
 
-    warnings = [f"Warning: {each}." for each in check_quota(shards, old, new) if old is not None]
+    findings = [] if arguments.get("sure") is True else await check_quotas(members, present, name, new)
     if new is None:
-        parts = [f"The namespace {name} ends, with its quota, TTLs and protection. Its keys stay.", *warnings]
-        return ConfirmedAction(f"{' '.join(parts)}\n\nTo get it back: NAMESPACE SET {old}", do)
-    return ConfirmedAction(f"{' '.join([*_describe(new), *warnings])}\n\nNAMESPACE SET {new}", do)
+        text = f"The namespace {name} ends, with its quota, TTLs and protection."
+        text += warnings(findings) or " Its keys stay."
+        return ConfirmedAction(f"{text}\n\nTo get it back: NAMESPACE SET {old}", do)
+    return ConfirmedAction(f"{' '.join(_describe(new))}{warnings(findings)}\n\nNAMESPACE SET {new}", do)
 
 
 def _describe(definition: Definition) -> list[str]:

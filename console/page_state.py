@@ -7,14 +7,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from client.inspection.cluster_view import ClusterView, Row, build_rows, parse_slot_text
+from client.inspection.cluster_view import ClusterView, Row, build_rows, missing_shards, parse_slot_text
 from client.inspection.databases import databases_of
 from client.inspection.failover_history import ElectionReport
 from client.inspection.health import read_only_state
 from client.inspection.node_view import NodeView, Views, keys_by_database
 from client.text import many, plain
 from console.advice import advise
-from console.members import SampleRates, client_count, failovers_of, hit_ratio, percentile, slow_log_of
+from console.members import SampleRates, client_count, hit_ratio, percentile, slow_log_of
 from deploy.advice.compression import compression_in_use
 from deploy.advice.hit_ratio import Measured, hit_ratio_advice
 from gossip.shape import Shape
@@ -23,7 +23,6 @@ from gossip.slots import SLOT_COUNT
 SLOW_ROWS_MAX: Final = 20
 WORDS_MAX: Final = 8
 WORD_CHARS: Final = 40
-FAILOVER_ROWS_MAX: Final = 20
 PHASES: Final = (
     ("detection", "suspected-for-ms"),
     ("election delay", "waited-ms"),
@@ -34,7 +33,9 @@ PHASES: Final = (
 Json = dict[str, Any]
 
 
-def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
+def build_state(
+    members: Views, rates: Mapping[str, SampleRates], elections: Iterable[ElectionReport] = ()
+) -> Json:
     """Builds the response of /console/state.
 
     Args:
@@ -42,12 +43,14 @@ def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
     """
     rows = build_rows(members)
     views = {str(address): each for address, each in members.items() if isinstance(each, NodeView)}
+    names = {row.id: row.address for row in rows if row.id}
     advice = advise(members, rows)
     forecast = hit_ratio_advice(members)
     return {
         "level": "good" if not advice else "bad" if advice[0].level == "bad" else "warn",
         "headline": f"{_headline(rows, [each.what for each in advice])} {read_only_state(members)}".rstrip(),
         "advice": [{"level": each.level, "what": each.what, "do": each.do} for each in advice],
+        "missing": missing_shards(members),
         "shape": _shape(views),
         "slots": not any(each.plain for each in views.values()) and any(row.slots for row in rows),
         "totals": _totals(views, rates) | _hits(views, rates, forecast.total),
@@ -56,7 +59,7 @@ def build_state(members: Views, rates: Mapping[str, SampleRates]) -> Json:
         "key_counts": _key_counts(members),
         "members": [_member(row, views.get(row.address), rates.get(row.address)) for row in rows],
         "slow": _slow(views),
-        "failovers": _failovers(views, rows),
+        "failovers": [_failover(each, names) for each in elections],
     }
 
 
@@ -166,15 +169,6 @@ def _slow(views: Mapping[str, NodeView]) -> list[Json]:
         }
         for call, address in calls[:SLOW_ROWS_MAX]
     ]
-
-
-def _failovers(views: Mapping[str, NodeView], rows: Iterable[Row]) -> list[Json]:
-    """The latest first."""
-    names = {row.id: row.address for row in rows if row.id}
-    entry = sorted(
-        (each for member in views.values() for each in failovers_of(member)), key=lambda each: -each.unix_ms
-    )
-    return [_failover(each, names) for each in entry[:FAILOVER_ROWS_MAX]]
 
 
 def _failover(entry: ElectionReport, names: Mapping[str, str]) -> Json:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -25,12 +24,9 @@ from console.authentication import SAFE, Authentication, Json, Work
 from console.cluster import GETS, POSTS, ClusterPages
 from console.jobs import Jobs
 from console.members import observe_cluster
-from console.scaling import plan_scale, with_room_warning
+from console.scaling import plan_scale
 from console.sessions import LoginSession, is_here
-from deploy.advice.parameter_checks import check_parameters
-from deploy.advice.unknown_users import unknown_users_in
 from deploy.backups.kept_backups import find_kept
-from deploy.operations.rolling import canonical
 from node.command_table import CommandSpec
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.network.boundary import boundary
@@ -77,12 +73,7 @@ class RunningCluster:
     async def plan(self, name: str, fields: Mapping[str, str], members: Views) -> ConfirmedAction:
         if name == "scale":
             return await plan_scale(fields, members)
-        action = actions.plan(name, fields, members)
-        if name != "parameter":
-            return await with_room_warning(action, members)
-        values = canonical([f"{fields.get('name')}={fields.get('value', '')}"])
-        findings = [*await check_parameters(members, values), *await unknown_users_in(members, values)]
-        return replace(action, text=" ".join([action.text, *(f"Warning: {each}." for each in findings)]))
+        return actions.plan(name, fields, members)
 
     async def backups(self, members: Views) -> list[Json]:
         first = next(address for address, each in members.items() if isinstance(each, NodeView))

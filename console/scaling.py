@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -26,10 +25,7 @@ from console.actions import ActionFailed, ConfirmedAction
 from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, read_record
 from deploy.local.report import Reporter
-from deploy.local.reshaping import foresee
 from deploy.local.spawn import grapevine_argv, last_words
-from deploy.machines.roles import planned_nodes
-from deploy.operations.rebalancing import room_warning
 from deploy.operations.scale_local import forecast, scalable
 from deploy.operations.scale_remote import reach
 from gossip.shape import Shape, ShapeError
@@ -54,8 +50,7 @@ async def plan_scale(fields: Mapping[str, str], members: Views) -> ConfirmedActi
         raise ActionFailed("a stand-alone node cannot be scaled")
     home = _home(members)
     if home is None:
-        _, moves = foresee(planned_nodes(_views(members)), shape)
-        return await with_room_warning(replace(_set_wanted_shape(shape, nodes), moves=moves), members)
+        return _set_wanted_shape(shape, nodes)
     directory, address = home
     await _check_rights(address)
     try:
@@ -70,18 +65,7 @@ async def plan_scale(fields: Mapping[str, str], members: Views) -> ConfirmedActi
     text = f"The cluster goes {found.text}. It stays available."
     if shape.nodes < len(nodes):
         text += " Surplus nodes hand over their slots, then they and their files are removed."
-    return ConfirmedAction(text, partial(_scale, words), long=True)
-
-
-async def with_room_warning(action: ConfirmedAction, members: Views) -> ConfirmedAction:
-    """Adds to the action's text which shards have no room for the slots that it moves."""
-    views = _views(members)
-    warning = await room_warning(planned_nodes(views), action.moves, views) if action.moves else ""
-    return replace(action, text=f"{action.text} {warning[0].upper()}{warning[1:]}.") if warning else action
-
-
-def _views(members: Views) -> list[NodeView]:
-    return [each for each in members.values() if isinstance(each, NodeView)]
+    return ConfirmedAction(text, partial(_scale, words), long=True, warned=True)
 
 
 def wanted_shape(fields: Mapping[str, str]) -> Shape:

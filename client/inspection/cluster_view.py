@@ -53,6 +53,22 @@ class ClusterView:
         return [line for line in self.lines() if line.primary_id == primary_id]
 
 
+def missing_shards(views: Views) -> str:
+    """A sentence that names the primaries whose figures `ClusterView.shards` lacks; '' if it has all."""
+    cluster = ClusterView.of(views)
+    ready = {each.address: each for each in cluster.nodes.values() if not each.loading}
+    ids = {each.id for each in ready.values()}
+    taken_over = {first for each in ready.values() for first, _ in each.owned}  # the lines may be older
+    missing = [
+        each.address
+        for each in cluster.primaries()
+        if each.id not in ids and each.first_slot not in taken_over
+    ]
+    if not cluster.lines():
+        missing = [address for address in views if address not in ready]
+    return f"The keys of {', '.join(map(str, missing))} are out of reach." if missing else ""
+
+
 def slot_text(ranges: Sequence[tuple[int, int]]) -> str:
     """`0-99 200 300-400`, as CLUSTER NODES words it."""
     return " ".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges)

@@ -33,7 +33,7 @@ let backfilling = false;
 views.search = {
   enter(wanted) {
     setForm($("search-form"), wanted);
-    $("hits").replaceChildren();
+    clear($("hits"));
     listIndexes(wanted);
     if (wanted.index) tryQuery(wanted, [""]);
   },

@@ -6,9 +6,8 @@ const $ = (id) => document.getElementById(id);
 const rendered = {}; // by element id: the data last rendered there
 const views = {}; // by name: what to do on `enter`, at each `poll` and on `leave`
 const lines = []; // command history
-const awaited = new Set(); // ids of jobs started from this page
 const chosen = new URLSearchParams(location.search).get("cluster") || ""; // under grapevine manage
-let token = "", commands = null, timer = 0, state = null;
+let token = "", commands = null, timer = 0, state = null, latestAction = null, latestPoll = null;
 
 function make(tag, attributes, ...children) {
   const made = document.createElement(tag);
@@ -50,6 +49,9 @@ async function fillFrom(place, request, render, beforeError = null) {
   }
   if (isCurrent()) place.removeAttribute("aria-busy");
 }
+
+// Empties an element, and drops the response that is on its way there.
+const clear = (place) => fillFrom(place, () => place.replaceChildren(), () => []);
 
 // Like `fillFrom`, at each poll. On a phone, a table stays where the user has moved it.
 async function refill(place, request, render) {
@@ -121,14 +123,16 @@ function size(bytes) {
   return `${at && bytes < 100 ? bytes.toFixed(1) : Math.round(bytes)} ${units[at]}`;
 }
 
+const atLeast = (text) => state.missing ? `≥ ${text}` : text; // for a sum over the shards
+
 function numbers(totals) {
   const used = totals.memory_max_bytes ? `of ${size(totals.memory_max_bytes)}` : "no limit";
   const metrics = [
     ["requests per second", count(totals.requests_s), "requests_s"],
     ["latency, p50 / p99", `${time(totals.p50_us)} / ${time(totals.p99_us)}`, "p99_us"],
     [totals.hit_ratio_window_s ? `hit ratio, last ${age(totals.hit_ratio_window_s)}` : "hit ratio", percent(totals.hit_ratio), "hit_ratio"],
-    [`memory, ${used}${totals.disk_bytes ? `; ${size(totals.disk_bytes)} on disk` : ""}`, size(totals.memory_bytes), "memory_bytes"],
-    ["keys", count(totals.keys), "keys"],
+    [`memory, ${used}${totals.disk_bytes ? `; ${size(totals.disk_bytes)} on disk` : ""}`, atLeast(size(totals.memory_bytes)), "memory_bytes"],
+    ["keys", atLeast(count(totals.keys)), "keys"],
     ...(totals.compression ? [[`compression, ${percent(totals.compression.time_share)} of the processor time`, `${totals.compression.factor.toFixed(1)} x`, "compression"]] : []),
     ["clients", count(totals.clients), "clients"],
   ];
@@ -251,7 +255,9 @@ function clusters({ clusters: data, costs: bill }) {
 }
 
 async function create() {
-  const { engines, node_types: types } = await ask("offers");
+  const action = latestAction = {};
+  const { engines, node_types: types } = await ask("offers").catch((error) => notify(error.message, "bad")) ?? {};
+  if (!engines || action !== latestAction) return;
   propose({ name: "create" }, "Create a cluster.", [
     { name: "id", label: "Name", required: true, pattern: "[A-Za-z](-?[A-Za-z0-9])*", maxlength: 40, placeholder: "prod", autocapitalize: "off" },
     { name: "engine", label: "Engine", choices: engines.map((each) => [each, each]), value: engines.find((each) => each.startsWith("redis")) },
@@ -300,7 +306,7 @@ function phases(data) {
 }
 
 const failovers = (data) => data.length ? make("ol", { class: "time" }, data.map((each) => make("li", {},
-  make("span", { class: "dim" }, clock(each.time_ms)), " ", make("b", {}, each.title), each.took ? ` in ${each.took}` : "", each.won ? phases(each.phases) : null,
+  make("span", { class: "dim" }, each.time_ms > 0 ? clock(each.time_ms) : "now"), " ", make("b", {}, each.title), each.took ? ` in ${each.took}` : "", each.won ? phases(each.phases) : null,
   make("dl", {}, each.steps.map(([name, text]) => [make("dt", {}, name), make("dd", {}, text)]))))) : make("p", { class: "dim" }, "No failovers yet.");
 
 const slow = (calls) => table(["#duration", "command", "node", "client", "time"],
@@ -340,17 +346,28 @@ function field({ name, label, choices, value, lines, ...others }) {
   return make("label", {}, label, made);
 }
 
-// Opens a dialog. Resolves to the values of its fields, or to null if cancelled.
+// Begins an action, and returns the `fill` for its questions. Replies take time, so only the action that the user
+// began last, in the view that is still shown, may ask. The others count as cancelled.
+function beginAction() {
+  const action = latestAction = {};
+  return (...question) => action === latestAction ? fill(...question) : null;
+}
+
+// Opens a new dialog, whose answer belongs to this question alone. Resolves to its fields, or to null if cancelled.
 function fill(text, fields = [], yes = "Confirm") {
-  const dialog = $("ask"), form = dialog.querySelector("form");
-  dialog.querySelector("p").textContent = text;
-  dialog.querySelector(".sure").textContent = yes;
-  dialog.querySelector(".sure").classList.toggle("calm", yes === "Next");
-  $("fields").replaceChildren(...fields.map(field));
-  dialog.returnValue = "no";
+  const form = make("form", { method: "dialog" }, make("p", {}, text), make("div", { id: "fields" }, fields.map(field)), make("footer", {},
+    make("button", { type: "button", autofocus: "", onclick: () => dialog.close() }, "Cancel"), " ",
+    // The second half of a double click was meant for the dialog before.
+    make("button", { value: "yes", class: yes === "Next" ? "sure calm" : "sure", onclick: (event) => event.detail > 1 && event.preventDefault() }, yes)));
+  const dialog = make("dialog", { id: "ask" }, form);
+  $("ask")?.close();
+  document.body.append(dialog);
   dialog.showModal();
-  $("fields").querySelector("input, textarea")?.focus();
-  return new Promise((done) => dialog.addEventListener("close", () => done(dialog.returnValue === "yes" ? Object.fromEntries(new FormData(form)) : null), { once: true }));
+  form.querySelector("input, textarea")?.focus();
+  return new Promise((done) => dialog.addEventListener("close", () => {
+    dialog.remove();
+    done(dialog.returnValue === "yes" ? formValues(form) : null);
+  }));
 }
 
 function notify(text, kind) {
@@ -371,12 +388,12 @@ async function withNotice(text, answer) {
 }
 
 // Describes an action, and runs it after confirmation.
-async function confirmAndRun(what) {
+async function confirmAndRun(what, question) {
   const { ask: text, type } = await withNotice("Checking what this would change...", ask("act", what));
-  const given = await fill(text, type ? [{ name: "typed", label: `Type ${type}`, pattern: type, required: true, autocomplete: "off", autocapitalize: "off" }] : []);
+  const given = await question(text, type ? [{ name: "typed", label: `Type ${type}`, pattern: type, required: true, autocomplete: "off", autocapitalize: "off" }] : []);
   if (!given) return false;
   const data = await withNotice("Working on it...", ask("act", { ...what, ...given, sure: true }));
-  if (data.job) awaited.add(data.job);
+  if (data.job) sessionStorage.awaited = JSON.stringify([...stored(sessionStorage.awaited), data.job]);
   notify(data.done, "good");
   if (entered in shapes) load(entered);
   return true;
@@ -384,20 +401,22 @@ async function confirmAndRun(what) {
 
 // Resolves to whether the action ran, as `propose` does.
 async function act(what) {
-  const ran = await confirmAndRun(what).catch((error) => notify(error.message, "bad"));
+  const ran = await confirmAndRun(what, beginAction()).catch((error) => notify(error.message, "bad"));
   poll();
   return Boolean(ran);
 }
 
 // Asks for an action's arguments, and asks again if they are refused.
 async function propose(what, text, fields) {
+  const question = beginAction(), action = latestAction;
   let given = {}, label = text, ran = false;
-  while ((given = await fill(label, fields.map((each) => ({ ...each, value: given[each.name] ?? each.value })), "Next"))) {
+  while ((given = await question(label, fields.map((each) => ({ ...each, value: given[each.name] ?? each.value })), "Next"))) {
     try {
-      ran = await confirmAndRun({ ...what, ...given });
+      ran = await confirmAndRun({ ...what, ...given }, question);
       break;
     } catch (error) {
       label = error.message;
+      if (action !== latestAction) notify(label, "bad");
     }
   }
   poll();
@@ -407,16 +426,20 @@ async function propose(what, text, fields) {
 async function poll() {
   clearTimeout(timer);
   if (document.hidden) return; // a hidden tab puts no load on the nodes
+  const turn = latestPoll = {};
   try {
-    show(await ask("state"));
+    const data = await ask("state");
+    if (turn !== latestPoll) return; // a button has started another poll, which may see its effect
+    show(data);
+    showJobs(data.jobs);
   } catch (error) {
+    if (turn !== latestPoll) return;
     if (error.status === 401) return logIn(error.message);
     const text = error.status ? error.message : "The console's server does not answer. Open the console on another router.";
     $("main").hidden = false;
     $("health").hidden = false;
     draw($("health"), { level: "bad", headline: text, advice: [] }, health);
   }
-  clearTimeout(timer); // a button may have started another poll meanwhile
   timer = setTimeout(poll, POLL_MS);
 }
 
@@ -430,16 +453,11 @@ function show(data) {
   $("clusters").hidden = !data.clusters || !isFirstScreen;
   if (data.clusters) draw($("clusters"), { clusters: data.clusters, costs: data.costs }, clusters);
   draw($("who"), data.user, (user) => user ? make("button", { class: "small", onclick: async () => { await ask("logout", {}); location.reload(); } }, `${user}: log out`) : null);
-  draw($("running"), data.jobs.filter((job) => job.state === "running"), (jobs) => jobs.map((job) => make("p", { class: "card" }, job.text)));
-  for (const job of data.jobs) if (job.state !== "running" && awaited.delete(job.id)) {
-    notify(job.text, job.state === "done" ? "good" : "bad");
-    if (entered === "backups") load("backups");
-    if (entered === "keys") search([""]);
-  }
   $("health").hidden = !data.headline || (data.level === "good" && !isFirstScreen);
   $("cluster").hidden = $("places").hidden = !data.members;
   if (data.headline) draw($("health"), { level: data.level, headline: data.headline, advice: data.advice }, health);
   if (!data.members) return;
+  draw($("missing"), data.missing, (text) => text && make("p", { class: "warn" }, `${text} All figures and lists leave them out.`));
   if (!entered) return enter();
   if (!rendered.map) requestAnimationFrame(() => performance.mark("first picture"));
   views[entered]?.poll?.(route().wanted);
@@ -451,6 +469,30 @@ function show(data) {
   const before = $("where").value;
   draw($("where"), places, () => places.map((place) => make("option", { value: place }, place === "" ? "by key" : place === "primaries" ? "every primary" : place)));
   $("where").value = places.includes(before) ? before : "";
+}
+
+const stored = (json) => JSON.parse(json || "[]");
+
+// A failed job stays until it is dismissed. The browser keeps the ids, so a reload loses no result.
+function showJobs(jobs) {
+  const dismissed = () => stored(localStorage.dismissed).filter((id) => jobs.some((job) => job.id === id));
+  const dismiss = ({ id }) => {
+    localStorage.dismissed = JSON.stringify([...dismissed(), id]);
+    poll();
+  };
+  draw($("job-list"), jobs.filter((job) => job.state !== "done" && !dismissed().includes(job.id)), (open) => open.map((job) => job.state === "running"
+    ? make("p", { class: "card" }, job.text)
+    : make("p", { class: "card bad", role: "alert" }, `The ${job.name} job of ${clock(job.time_ms)} has failed: ${job.text} `, small("dismiss", `dismiss ${job.id}`, () => dismiss(job)))));
+
+  for (const id of stored(sessionStorage.awaited)) {
+    const job = jobs.find((each) => each.id === id);
+    if (job?.state === "running") continue;
+    if (!job) notify("The console's server no longer knows your job, perhaps after a restart. Check whether it has finished.", "bad");
+    else if (job.state === "done") notify(job.text, "good");
+    if (entered === "backups") load("backups");
+    if (entered === "keys") search([""]);
+  }
+  sessionStorage.awaited = JSON.stringify(jobs.filter((job) => job.state === "running").map((job) => job.id));
 }
 
 function logIn(why) {
@@ -480,16 +522,14 @@ async function run(event) {
   event.preventDefault();
   const what = { line: $("line").value, node: $("where").value, db: $("database").value };
   let label = what.line.trim().replace(/\s.*/s, " ..."); // until the server has looked for passwords in it
+  const question = beginAction();
   let data;
   try {
     data = await ask("run", what);
     label = data.redacted ?? what.line;
-    if (data.redacted) $("line").value = "";
-    else if (lines.at(-1) !== label) lines.push(label);
-    if (data.ask) {
-      if (!(await fill(`${label}\n\n${data.ask}`))) return;
-      data = await ask("run", { ...what, sure: true });
-    }
+    if (data.redacted && $("line").value === what.line) $("line").value = "";
+    if (!data.redacted && lines.at(-1) !== label) lines.push(label);
+    if (data.ask) data = await question(`${label}\n\n${data.ask}`) ? await ask("run", { ...what, sure: true }) : { replies: [{ text: "(not run)" }] };
   } catch (error) {
     data = { replies: [{ node: "", text: error.message }] };
   }
@@ -530,9 +570,12 @@ $("login").addEventListener("submit", async (event) => {
     logIn(error.message);
   }
 });
-$("leave").addEventListener("click", () => $("ask").close("no"));
 $("back-up").addEventListener("click", () => act({ name: "backup" }));
 $("wanted").addEventListener("input", () => $("parameters").data && replace($("parameters"), parameters($("parameters").data)));
-addEventListener("hashchange", enter);
+addEventListener("hashchange", () => {
+  latestAction = null;
+  $("ask")?.close();
+  enter();
+});
 document.addEventListener("visibilitychange", poll);
 document.addEventListener("DOMContentLoaded", poll); // after the other scripts have added their views

@@ -36,7 +36,7 @@ function search(pages) {
     while (!page.keys.length && !page.omitted && page.next && ++tries < EMPTY_PAGES_MAX && isCurrent());
     return page;
   }, (page) => [
-    page.unsearched?.length ? make("p", { class: "warn" }, `No primary answers for shard ${page.unsearched.join(", ")}, so its keys are missing.`) : null,
+    page.unsearched ? make("p", { class: "warn" }, `${page.unsearched} This search has left them out.`) : null,
     table(["key", "type", "#TTL", "#size", "#shard"],
       page.keys.map((each) => [keyLink(each.key, { pattern, type, db }), TYPES[each.type] || each.type, ttl(each.ttl_ms), each.bytes === null ? "–" : `${size(each.bytes)}${each.tier === "disk" ? " on disk" : ""}`, each.shard || "–"]),
       page.next ? "No match so far. The next page continues the search." : pages.length > 1 ? "No more keys." : "No key that you may access matches."),
@@ -57,10 +57,11 @@ const EDITS = { string: "set", hash: "hsetex", zset: "zadd", list: "lset" };
 const REMOVALS = { hash: "hdel", set: "srem", zset: "zrem", stream: "xdel", vectorset: "vrem" };
 
 async function change(head, what, fields, text) {
-  const { key, db, ...others } = route().wanted;
+  const { key, db, ...others } = route().wanted, place = location.hash;
   const action = { name: "key", key, db, type: head.type, ...what };
   if (!(await (fields ? propose(action, text, fields) : act(action)))) return;
-  search(searchPages);
+  if (entered === "keys") search(searchPages);
+  if (location.hash !== place) return; // the user has gone on meanwhile
   if (what.change === "delete") go("keys", { ...others, db });
   else openKey(keyPages);
 }
@@ -222,17 +223,17 @@ function openKey(pages) {
 
 const fullestDatabase = () => state.key_counts[0]?.[0] ?? 0;
 const databaseLink = (number, text) => make("a", { href: address("keys", { db: String(number) }), "data-key": `database ${number}` }, text);
-const keyCounts = (found) => found.some(([number]) => number) && found.map(([number, keys], at) => [at ? " · " : "", databaseLink(number, `database ${number}`), `: ${count(keys)} ${keys === 1 ? "key" : "keys"}`]);
+const keyCounts = ([found]) => found.some(([number]) => number) && found.map(([number, keys], at) => [at ? " · " : "", databaseLink(number, `database ${number}`), `: ${atLeast(count(keys))} ${keys === 1 ? "key" : "keys"}`]);
 
 views.keys = {
-  poll: () => draw($("key-counts"), state.key_counts.slice(0, DATABASES_SHOWN), keyCounts),
+  poll: () => draw($("key-counts"), [state.key_counts.slice(0, DATABASES_SHOWN), state.missing], keyCounts),
   async enter(wanted) {
     if (!Object.keys(wanted).length && fullestDatabase()) return location.replace(address("keys", { db: fullestDatabase() }));
     const query = JSON.stringify([wanted.pattern, wanted.type, wanted.db]), isOpen = "key" in wanted;
     const closed = !isOpen && !$("key").hidden && $("found").querySelector(".open a");
     setForm($("keys-form"), wanted);
     $("key").hidden = !isOpen;
-    $("key").replaceChildren();
+    clear($("key"));
     openPaths.clear();
     if (searched !== query) search([""]);
     else if (closed) closed.focus();

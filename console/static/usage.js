@@ -83,13 +83,12 @@ function namespaceRules({ name, evict, definition: given }) {
   return make("div", { class: "dim" }, rules.filter(Boolean).map((each, at) => [at ? " · " : "", each]));
 }
 
-function namespaceTables({ namespaces, incomplete }) {
+function namespaceTables({ namespaces }) {
   const recent = namespaces.filter((each) => each.recent);
   const quota = (each) => each.maxmemory
     ? make("div", { title: `${percent(each.fullness)} used on the fullest shard` }, size(each.maxmemory), partBar(each.fullness, !each.evict && each.fullness >= 0.9 && "bad")) : "none";
   const at = (figures, part) => percent(figures.curve.find((each) => each.percent === part)?.hit_ratio);
   return [
-    incomplete ? make("p", { class: "warn" }, "A shard does not answer, so its figures are missing.") : null,
     table(["namespace", "#keys", "#memory", "#quota", "#hits", "#misses", "#writes", "#evictions", "#expirations", "#refusals", "#"], namespaces.map((each) => [
       [make("b", {}, each.name), namespaceRules(each)], ...(each.counting ? ["counting", "counting"] : [count(each.keys), size(each.bytes)]), quota(each),
       ...[each.hits, each.misses, each.writes, each.evictions, each.expirations].map(count), make("span", { class: each.refusals ? "bad" : null }, count(each.refusals)), namespaceButtons(each),

@@ -20,7 +20,7 @@ from deploy.operations.namespaces import (
     OPTIONS,
     changed,
     check_definition,
-    check_quota,
+    check_quotas,
     read_definitions,
     send,
     set_words,
@@ -86,7 +86,8 @@ def namespace(address: Address, options: argparse.Namespace, screen: Screen) -> 
             raise Failed(f"there is no namespace {options.name}: grapevine namespace list shows them")
         if options.dry_run and new is not None:
             check_definition(shards, definitions, new)
-        if not screen.accepts(check_quota(shards, old, new)):
+        members = {each.address: each for each in shards}
+        if not screen.accepts(trio.run(check_quotas, members, definitions, options.name, new)):
             return 1
         if not options.dry_run:
             trio.run(send, shards, *(("DEL", options.name) if new is None else ("SET", *set_words(new))))

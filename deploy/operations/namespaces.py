@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Final
+import math
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, cast
 
-from client.call import call_ok
+import trio
+
+from client.call import call_ok, connect
+from client.connection import NoAnswer
+from client.inspection.cluster_view import ClusterView, missing_shards
+from client.inspection.databases import enter_database
 from client.inspection.finding import Finding
 from client.inspection.namespace_usage import node_usage
-from client.inspection.node_view import NodeView
-from client.resp import Reply
+from client.inspection.node_view import NodeView, Views
+from client.resp import ErrorReply, Reply, as_bytes, encode_command
 from client.settings import DECIDE_MS
-from client.units import percent, size
+from client.text import many
 from deploy.advice.parameter_checks import LARGE_SHARE
 from node.config.namespace_definitions import DEFAULT, Definition, parse_definition
 from node.config.size_advice import legal_size
 from node.namespaces.layout import Layout
 
 OPTIONS: Final = ("maxmemory", "evict", "default-ttl", "max-ttl")
+COUNT_S: Final = 5.0  # then the warning names the keys counted so far
+STEP_KEYS: Final = 1_000
 
 
 def parse_listing(reply: Reply) -> dict[str, Definition]:
@@ -87,32 +98,118 @@ def check_definition(shards: Sequence[NodeView], present: Mapping[str, Definitio
     layout.check_quota(new)
 
 
-def check_quota(shards: Sequence[NodeView], old: Definition | None, new: Definition | None) -> list[Finding]:
-    """What a change of a namespace does to the keys that exist. None: there is no such namespace."""
-    if new is None or new.evicts:
-        is_full = any(each.fullness >= 1 - LARGE_SHARE for each in shards)
-        if old is not None and not old.evicts and is_full:
-            return [Finding(f"a shard is nearly full, and may then evict the keys of {old.name}")]
-    if new is None:
-        return []
-    is_counted = old is not None and (old.database, old.prefixes) == (new.database, new.prefixes)
-    excess, quota_bytes = 0.0, 0
-    for view in shards:
-        usage = {name: each.bytes for name, each in node_usage(view.info)}
-        held_bytes = usage.get(new.name, 0) + (0 if is_counted else usage.get(DEFAULT, view.data_bytes))
-        if view.keys and 0 < (quota := new.quota_bytes(view.quota_base_bytes)) < held_bytes * (1 - excess):
-            excess, quota_bytes = 1 - quota / held_bytes, quota
-    keeps_quota = is_counted and old is not None and old.maxmemory == new.maxmemory
-    if not excess or (new.evicts and keeps_quota and excess < LARGE_SHARE):  # it evicts at its quota anyway
-        return []
-    effect = "are evicted" if new.evicts else "stay, and its writes are refused"
-    if is_counted:
-        return [
-            Finding(
-                f"{percent(excess)} of {new.name} lie above its quota of {size(quota_bytes)} on a shard,"
-                f" and {effect}"
-            )
-        ]
-    return [
-        Finding(f"if existing keys of {new.name} exceed {size(quota_bytes)} on a shard, those above {effect}")
-    ]
+async def check_quotas(
+    members: Views, present: Mapping[str, Definition], name: str, new: Definition | None
+) -> list[Finding]:
+    """What it does to the existing keys if the namespace `name` becomes `new`, or ends for None."""
+    shards, old = ClusterView.of(members).shards(), present.get(name)
+    after = [each for each in {**present, name: new}.values() if each is not None]
+
+    findings = []
+    is_full = any(each.fullness >= 1 - LARGE_SHARE for each in shards)
+    if old is not None and not old.evicts and (new is None or new.evicts) and is_full:
+        findings.append(Finding(f"a shard is nearly full, and may then evict the keys of {name}"))
+
+    # The keys that a namespace gives up fall to the one with the next shorter prefix, and under its quota.
+    heirs = set()
+    for each in filter(None, (old, new)):
+        was, becomes = _owners(present.values(), each.database), _owners(after, each.database)
+        heirs |= {becomes(prefix) for prefix in _prefixes(each) if becomes(prefix) != was(prefix)}
+
+    for each in after:
+        earlier = present.get(each.name, Definition(""))
+        is_known = each.name not in heirs and earlier.prefixes == each.prefixes
+        keeps_limit = (earlier.maxmemory, earlier.evicts) == (each.maxmemory, each.evicts)
+        if each.maxmemory != "0" and not (is_known and keeps_limit):
+            findings += await _check_quota(members, each, after, is_known=is_known)
+    return findings
+
+
+@dataclass(slots=True)
+class _Holding:
+    """What a namespace would hold on one shard. Unless it is `whole`, it holds at least this."""
+
+    quota_bytes: int
+    keys: int = 0
+    bytes: int = 0
+    whole: bool = False
+
+    @property
+    def excess_keys(self) -> int:
+        return (
+            math.ceil(self.keys * (1 - self.quota_bytes / self.bytes)) if self.bytes > self.quota_bytes else 0
+        )
+
+
+async def _check_quota(
+    members: Views, definition: Definition, definitions: Sequence[Definition], *, is_known: bool
+) -> list[Finding]:
+    """`is_known`: the namespace keeps its keys, so the nodes have its figures."""
+    shards, holdings = ClusterView.of(members).shards(), []
+    with trio.move_on_after(COUNT_S):
+        async with trio.open_nursery() as nursery:
+            for view in shards:
+                holding = _Holding(definition.quota_bytes(view.quota_base_bytes))
+                if not 0 < holding.quota_bytes < view.data_bytes:
+                    continue
+                holdings.append(holding)
+                usage = dict(node_usage(view.info)).get(definition.name)
+                if is_known and usage is not None and not usage.counting:
+                    holding.keys, holding.bytes, holding.whole = usage.keys, usage.bytes, True
+                else:
+                    nursery.start_soon(_count, view, definition, definitions, holding)
+
+    policy = shards[0].info["maxmemory_policy"] if definition.evicts else "noeviction"
+    effect = "are evicted"
+    if policy == "noeviction":
+        effect = "stay, and its writes are refused"
+    elif policy.startswith("volatile-"):
+        effect = "are evicted if they have a TTL. Otherwise its writes are refused"
+
+    excess = sum(each.excess_keys for each in holdings)
+    quota = f"the quota of {definition.name} ({definition.maxmemory} on each shard)"
+    if missing_shards(members) or not all(each.whole for each in holdings):
+        known = f"at least {many(excess, 'key')}" if excess else "any keys"
+        return [Finding(f"not all keys could be counted: {known} above {quota} {effect}")]
+    return [Finding(f"about {many(excess, 'key')} above {quota} {effect}")] if excess else []
+
+
+async def _count(
+    view: NodeView, definition: Definition, definitions: Sequence[Definition], found: _Holding
+) -> None:
+    """Adds up the keys that would belong to a namespace. A refusal or a failure leaves `found` not whole."""
+    database, (prefix, *others) = definition.database, _prefixes(definition)
+    glob = b"*" if others else re.sub(rb"[*?[\\]", rb"\\\g<0>", prefix) + b"*"
+    owner = _owners(definitions, database)
+
+    with suppress(NoAnswer):
+        async with connect(view.address) as node:
+            entered, _ = await enter_database(node, database, sharded=view.cluster and not view.plain)
+            if isinstance(entered, ErrorReply):
+                return
+
+            cursor = b"0"
+            while not found.whole:
+                reply = await node.request("SCAN", cursor, "MATCH", glob, "COUNT", STEP_KEYS)
+                if isinstance(reply, ErrorReply):
+                    return
+                cursor, keys = cast("tuple[bytes, list[bytes]]", reply)
+
+                own = [key for key in keys if owner(key) == definition.name]
+                replies = await node.pipeline([encode_command("MEMORY", "USAGE", key) for key in own])
+                sizes = [each for each in replies if isinstance(each, int)]
+                found.keys, found.bytes = found.keys + len(sizes), found.bytes + sum(sizes)
+                if any(isinstance(each, ErrorReply) for each in replies):
+                    return
+                found.whole = cursor == b"0"
+
+
+def _prefixes(definition: Definition) -> list[bytes]:
+    return [as_bytes(each) for each in definition.prefixes or ("",)]
+
+
+def _owners(definitions: Iterable[Definition], database: int) -> Callable[[bytes], str]:
+    """Returns a function that names the namespace of a key: the one with its longest prefix."""
+    names = {at: each.name for each in definitions if each.database == database for at in _prefixes(each)}
+    lengths = sorted(set(map(len, names)), reverse=True)
+    return lambda key: next((names[key[:end]] for end in lengths if key[:end] in names), DEFAULT)

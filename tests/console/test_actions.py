@@ -10,16 +10,19 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+import trio
+import trio.lowlevel
+from trio.testing import wait_all_tasks_blocked
 
 from client.inspection.node_view import observe_all, parse_view
 from client.login import Login, acting_as
 from client.resp import ErrorReply
 from client.topology import Address
 from console import command_box
-from console.actions import ActionFailed, parameters, plan, primaries
+from console.actions import ActionFailed, ConfirmedAction, parameters, plan, primaries
 from console.authentication import HttpRefusal
 from console.cluster import ClusterPages
-from console.jobs import Jobs
+from console.jobs import JOBS_MAX, Jobs
 from console.pages import RunningCluster
 from console.scaling import _check_rights
 from console.sessions import LoginSession
@@ -133,6 +136,9 @@ def test_secrets_and_start_up_parameters_cannot_be_set():
         ("rebalance", cluster(last_slot=9, plain=True), "cluster mode is disabled"),
         ("rebalance", cluster(), "all 2 shards are already balanced"),
         ("backup", {ADDRESSES[0]: "silent"}, "nothing to back up"),
+        ("backup", cluster() | {ADDRESSES[1]: "silent"}, "keys of 127.0.0.1:2 are out of reach"),
+        ("backup", cluster(1, loading=True), "keys of 127.0.0.1:2 are out of reach"),
+        ("backup", alone(ADDRESSES[0]) | {ADDRESSES[1]: "silent"}, "keys of 127.0.0.1:2 are out of reach"),
     ],
 )
 def test_a_button_is_refused_when_the_cluster_is_not_ready(name, members, text):
@@ -162,6 +168,37 @@ async def test_an_empty_primary_gets_slots_and_has_no_part_in_a_backup(monkeypat
     monkeypatch.setattr("console.actions.move_slots", move_slots := AsyncMock())
     await rebalance.do(None)
     assert {move.target for move in move_slots.call_args.args[0]} == {"n3"}
+
+
+async def test_later_jobs_push_out_neither_a_running_nor_a_failed_one(nursery):
+    jobs = Jobs()
+    await nursery.start(jobs.run)
+
+    async def fail(_):
+        raise ActionFailed("no room")
+
+    async def last(_):
+        await trio.sleep_forever()
+
+    async def succeed(_):
+        return "done"
+
+    for do in (last, fail, *[succeed] * (2 * JOBS_MAX)):
+        await jobs.act("backup", ConfirmedAction("", do, long=True), {"sure": True})
+        await wait_all_tasks_blocked()
+    assert [each["state"] for each in jobs.to_json()] == [*["done"] * (JOBS_MAX + 1), "failed", "running"]
+
+
+@pytest.mark.slow
+async def test_a_key_analysis_outlasts_a_hidden_tab(nursery, tmp_path, monkeypatch):
+    monkeypatch.setattr("console.cluster.CACHE_IDLE_S", 0)
+    (_, address), jobs, session = await start_node(nursery, tmp_path), Jobs(), LoginSession(Login(), "")
+    await nursery.start(jobs.run)
+    handlers = ClusterPages(RunningCluster([address]), jobs).handlers
+    await handlers["survey"](session, {"db": 1})
+    with pytest.raises(HttpRefusal, match="analysis of database 1"):
+        await handlers["survey"](session, {"db": 2})
+    assert (await handlers["state"](session, {}))["survey"]["db"] == 1
 
 
 async def test_in_a_cluster_the_form_makes_a_setting(nursery, tmp_path):

@@ -374,6 +374,27 @@ def test_indexes_are_described_and_queried(
     assert (row["key"]["text"], page.ask("indexes?db=3")["indexes"][0]["keys"]) == ("own", 1)
 
 
+@pytest.mark.parametrize("number", [0, 2, PREFIX_DATABASE])
+@pytest.mark.usefixtures("client")
+def test_every_way_to_a_quota_tells_how_many_keys_are_above_it(
+    cluster: LocalCluster, page: Page, number: int
+) -> None:
+    database(cluster, number).mset({f"cart:{each}": "x" * 10_000 for each in range(200)})
+    form = {"name": "namespace", "namespace": "carts", "prefix": "cart:", "db": number, "maxmemory": "100kb"}
+    line = f"namespace set carts db {number} prefix cart: maxmemory 100kb"
+    words = (
+        f"namespace set carts --db {number} --prefix cart: --maxmemory 100kb --dry-run --port {cluster.port}"
+    )
+    done = grapevine(*words.split())
+    kept = 10 * (1 if number == PREFIX_DATABASE else cluster.shards)
+    for text in (
+        page.ask("act", form)["ask"],
+        page.ask("run", {"line": line})["ask"],
+        done.stdout + done.stderr,
+    ):
+        assert int(re.search(r"about (\d+) keys above", text)[1]) == pytest.approx(200 - kept, abs=2), text
+
+
 def test_a_prefix_leads_to_exactly_its_keys(client: redis.Redis, page: Page) -> None:
     client.mset({b"a*\xff[:1": "x" * 900, b"a*\xff[:2": "x", b"ab\xff[:1": "x"})
     page.ask("survey", {})

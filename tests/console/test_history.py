@@ -8,11 +8,15 @@ import pytest
 import trio
 
 from client.inspection.node_view import NodeView
+from client.login import Login
 from client.topology import Address
 from console.cluster import REFUSED_PAUSE_S, ClusterPages
 from console.history import CLUSTER, INTERVAL_S, KEPT_S, SHOWN_POINTS_MAX, History
 from console.jobs import Jobs
+from console.pages import RunningCluster
+from console.sessions import LoginSession
 from node.engine.requests.steps import at_once
+from tests.support.in_process import call, start_node
 from tests.support.views import node_views
 
 ADDRESSES = [Address("127.0.0.1", port) for port in range(7000, 7004)]
@@ -75,6 +79,33 @@ def test_one_miss_keeps_the_hit_ratio_below_one() -> None:
     at_once(history.record(poll(10), 10))
     at_once(history.record(busy, 20))
     assert 0.9999 < history.to_json(CLUSTER, 0)["series"]["hit_ratio"][1] < 1
+
+
+@pytest.mark.slow
+async def test_one_miss_keeps_the_overview_below_100_percent(nursery, tmp_path) -> None:
+    _, address = await start_node(nursery, tmp_path, "maxmemory=8mb")
+    await call(address, "SET a 1")
+    await call(address, "MGET b" + " a" * 30_000)
+    pages = ClusterPages(RunningCluster([address]), Jobs())
+    state = await pages.handlers["state"](LoginSession(Login(), ""), {})
+    assert 0.999 < state["totals"]["hit_ratio"] < 1
+
+
+def test_a_won_election_outlives_the_log_of_its_winner() -> None:
+    history, won = History(), [b"time", 15_000, b"new-epoch", 2]
+    at_once(history.record(poll(20, log=(won, [b"time", 16_000])), 20))
+    at_once(history.record(poll(30, log=([*won, b"lost", b"9 bytes"],)), 30))
+    under_way, kept = history.elections(poll(40, log=([b"time", -1],)).values())
+    assert (under_way.unix_ms, kept.unix_ms, kept.text("lost")) == (-1, 15_000, "9 bytes")
+
+
+def test_a_silent_shard_leaves_a_gap_in_the_clusters_figures() -> None:
+    history = History()
+    at_once(history.record(poll(10) | {ADDRESSES[1]: "refused"}, 10))
+    assert [history.to_json(each, 0)["series"]["account_keys"] for each in (CLUSTER, "s0")] == [
+        [None],
+        [1_000],
+    ]
 
 
 def test_failovers_and_scaling_are_marked_once() -> None:

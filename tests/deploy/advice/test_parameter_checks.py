@@ -1,5 +1,6 @@
 """What the tools foresee of a change, against a real node, and how they ask."""
 
+import re
 import sys
 from dataclasses import replace
 from unittest.mock import AsyncMock
@@ -9,6 +10,7 @@ import trio
 
 from client.call import call
 from client.inspection.finding import Finding
+from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import observe_all
 from client.login import MEMBER_USER, Login, acting_as
 from client.resp import ErrorReply
@@ -16,8 +18,8 @@ from deploy.advice import parameter_checks
 from deploy.advice.parameter_checks import check_after_start, check_data_files, check_parameters
 from deploy.commands.screen import Screen
 from deploy.operations.consent import is_accepted
-from deploy.operations.namespaces import check_quota
-from node.config.namespace_definitions import Definition
+from deploy.operations.namespaces import check_quotas, read_definitions
+from node.config.namespace_definitions import Definition, parse_definition
 from tests.support.in_process import start_node
 from tests.support.waiting import until
 
@@ -80,11 +82,52 @@ async def test_a_lockout_is_foreseen_and_old_harm_is_not_repeated(address, monke
 
 
 async def test_a_quota_below_the_data_is_a_harm(address):
-    shards, shop = list((await observe_all([address])).values()), Definition("shop", prefixes=("k",))
-    assert check_quota(shards, None, shop._replace(maxmemory="1gb")) == []
-    assert "are evicted" in check_quota(shards, None, shop._replace(maxmemory="1mb"))[0].text
-    full = [replace(each, data_bytes_max=each.data_bytes) for each in shards]
-    assert "may then evict" in check_quota(full, shop._replace(evicts=False), None)[0].text
+    members, shop = await observe_all([address]), Definition("shop", prefixes=("k",))
+    assert await check_quotas(members, {}, "shop", shop._replace(maxmemory="1gb")) == []
+    assert await check_quotas(members, {}, "shop", shop._replace(prefixes=("?",), maxmemory="1mb")) == []
+    full = {at: replace(each, data_bytes_max=each.data_bytes) for at, each in members.items()}
+    (found,) = await check_quotas(full, {"shop": shop._replace(evicts=False)}, "shop", None)
+    assert "may then evict" in found.text
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("present", "change"),
+    [
+        ((), "shop PREFIX k MAXMEMORY 1mb"),
+        (("shop PREFIX k",), "shop PREFIX k MAXMEMORY 1mb"),
+        (("shop PREFIX k", "deep PREFIX k11"), "part PREFIX k1 MAXMEMORY 1mb"),
+        (("shop DB 0 MAXMEMORY 1mb", "part PREFIX k"), "part"),
+        (("shop DB 0 MAXMEMORY 1mb", "part PREFIX k"), "part PREFIX k1"),
+    ],
+)
+async def test_a_quota_evicts_as_many_keys_as_foretold(address, present, change):
+    async def is_settled():
+        usages = dict(node_usage((await observe_all([address]))[address].info)).values()
+        return all(not each.counting and each.fullness <= 1 for each in usages)
+
+    await call(address, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+    for line in reversed(present):
+        assert await call(address, "NAMESPACE", "SET", *line.split()) == b"OK"
+    await until(is_settled)
+    members, (name, *options) = await observe_all([address]), change.split()
+    new = parse_definition(change.split()) if options else None
+    (found,) = await check_quotas(members, await read_definitions([members[address]]), name, new)
+    foretold = re.fullmatch(r"about (\d+) keys above the quota of .* are evicted", found.text)
+
+    await call(address, "NAMESPACE", "SET" if options else "DEL", name, *options)
+    await until(is_settled)
+    assert KEYS - await call(address, "DBSIZE") == pytest.approx(int(foretold[1]), abs=3)
+
+
+async def test_keys_that_cannot_be_counted_are_not_taken_for_none(address):
+    members, shop = await observe_all([address]), Definition("shop", prefixes=("k",), maxmemory="1mb")
+    for rules in ("~* -scan", "resetkeys ~other"):
+        await call(address, *f"ACL SETUSER ops on >word +@all {rules}".split())
+        with acting_as(Login("ops", "word")):
+            (found,) = await check_quotas(members, {}, "shop", shop)
+        assert found.text.startswith("not all keys could be counted: any keys above")
 
 
 @pytest.mark.parametrize(
