@@ -17,6 +17,8 @@ import pytest
 from redis.cluster import RedisCluster
 
 from client.ports import free_ports
+from client.units import percent
+from tests.cluster.access import PASSWORD
 from tests.cluster.local import HERE, LocalCluster, running_cluster
 from tests.manage.local import KEY, SECRET, LocalManager, running_manager
 from tests.support.teams import share
@@ -103,6 +105,8 @@ def browser() -> Iterator[webdriver.Chrome]:
         "--disable-gpu",
         "--disable-dev-shm-usage",
         "--hide-scrollbars",
+        "--disable-background-networking",
+        "--disable-component-update",
     ):
         options.add_argument(word)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
@@ -136,8 +140,15 @@ class BrowserPage:
         wait_until(lambda: text in self.text(selector) and self.find(selector), f"{text!r} in {selector}",
                    describe=lambda: self.text("body"))  # fmt: skip
 
-    def press(self, selector: str) -> None:
-        self.browser.execute_script("document.querySelector(arguments[0]).click()", selector)
+    def press(self, *selectors: str) -> None:
+        """No reply arrives between the clicks."""
+        self.browser.execute_script(
+            "for (const each of arguments) document.querySelector(each).click()", *selectors
+        )
+
+    def confirm(self, text: str) -> None:
+        self.wait("#ask[open] p", text)
+        self.press("#ask .sure")
 
     def go(self, address: str) -> None:
         self.browser.execute_script("location.hash = arguments[0]", address)
@@ -186,6 +197,15 @@ class BrowserPage:
 def picture_path(name: str) -> str:
     SCREENSHOTS.mkdir(parents=True, exist_ok=True)
     return str(SCREENSHOTS / f"{name}.png")
+
+
+def log_in(browser: webdriver.Chrome, url: str, user: str, password: str) -> BrowserPage:
+    browser.get(url)
+    wait_until(lambda: browser.find_element("id", "login").is_displayed(), "the form")
+    for name, text in (("user", user), ("password", f"{password}\n")):
+        browser.find_element("css selector", f"#login [name={name}]").send_keys(text)
+    wait_until(lambda: browser.find_element("id", "main").is_displayed(), "the login is accepted")
+    return BrowserPage(browser, url)
 
 
 @pytest.fixture
@@ -424,6 +444,57 @@ def test_destructive_commands_need_confirmation(cluster: LocalCluster, page: Bro
         assert client.get("precious") is None
 
 
+def test_a_confirmation_runs_only_the_action_that_it_shows(cluster: LocalCluster, page: BrowserPage) -> None:
+    def settle() -> None:
+        wait_until(lambda: not page.find("#jobs [role=status]"), "all replies have arrived")
+
+    with cluster.client() as client:
+        client.hset("kept", mapping={"a": 1, "b": 2})
+        page.go("keys?key=kept")
+        page.wait("#key", "2 fields")
+        page.press("[data-key=delete]", "[data-key='remove a']")
+        settle()
+        page.confirm("Field a of kept")
+        page.wait("#key", "1 field")
+
+        page.press("[data-key=delete]", "[data-key=expire]")
+        settle()
+        page.fill(seconds="600")
+        page.confirm("Set when kept expires")
+        page.wait("#ask[open] p", "in 600 seconds")
+        click = "arguments[0].dispatchEvent(new MouseEvent('click', {detail: 2, cancelable: true}))"
+        page.browser.execute_script(click, *page.find("#ask .sure"))
+        assert page.find("#ask[open]")  # the second half of a double click on Next
+        page.confirm("in 600 seconds")
+        page.wait("#key", "expires in 10 min")
+
+        page.press("[data-key=delete]", "nav [href='#overview']")
+        settle()
+        assert page.find("#ask[open]") == []
+        assert client.hgetall("kept") == {b"b": b"2"}
+
+
+def test_a_json_value_is_shown_and_edited_as_json(cluster: LocalCluster, page: BrowserPage) -> None:
+    with cluster.client() as client:
+        client.json().set("paths", "$", {"home": 'C:\\my  "files"'})
+        page.go("keys?key=paths")
+        page.wait("#key", r'"C:\\my  \"files\""')
+        page.press("#key .leaf button")
+        page.keys(webdriver.Keys.END, webdriver.Keys.LEFT, r"\n")
+        page.confirm("any byte")
+        page.confirm(r'"C:\\my  \"files\"\n"')
+        page.wait("#key", r'\"\n"')
+        assert client.json().get("paths") == {"home": 'C:\\my  "files"\n'}
+
+
+def test_some_is_never_shown_as_none_or_all(page: BrowserPage) -> None:
+    parts = [0, 1e-6, 0.004, 0.5, 0.996, 0.99996, 1]
+    assert page.browser.execute_script("return arguments[0].map(percent)", parts) == list(map(percent, parts))
+    assert (
+        page.browser.execute_script("return [0, 0.04, 0.3, 7, 99].map(count).join(' ')") == "0 0.04 0.3 7 99"
+    )
+
+
 def test_a_viewer_gets_no_button_that_it_may_not_press(cluster: LocalCluster, page: BrowserPage) -> None:
     rules = ("on", ">word", "%R~*", "+@all", "-@admin", "+cluster|failover-log")
     cluster.node(cluster.router_port).execute_command("ACL", "SETUSER", "viewer", *rules)
@@ -492,11 +563,7 @@ def manager(tmp_path: Path) -> Iterator[LocalManager]:
 
 
 def test_a_manager_creates_and_deletes_a_cluster(manager: LocalManager, browser: webdriver.Chrome) -> None:
-    browser.get(f"{manager.url}/console")
-    wait_until(lambda: browser.find_element("id", "login").is_displayed(), "the form")
-    for name, text in (("user", KEY), ("password", f"{SECRET}\n")):
-        browser.find_element("css selector", f"#login [name={name}]").send_keys(text)
-    page = BrowserPage(browser, f"{manager.url}/console")
+    page = log_in(browser, f"{manager.url}/console", KEY, SECRET)
     page.wait("#clusters", "No clusters")
     for name, more in (("sessions", {}), ("pages", {"engine": "memcached", "shards": "2"})):
         page.press("[data-key=create]")
@@ -525,6 +592,169 @@ def test_a_manager_creates_and_deletes_a_cluster(manager: LocalManager, browser:
     page.fill(typed="pages")
     page.press("#ask .sure")
     wait_until(lambda: "pages" not in page.text("#clusters"), "it has gone", within_s=60)
+
+
+def test_a_managed_cluster_with_tls_warns_before_it_loses_keys(
+    manager: LocalManager, browser: webdriver.Chrome
+) -> None:
+    page = log_in(browser, f"{manager.url}/console", KEY, SECRET)
+    page.press("[data-key=create]")
+    page.wait("#ask[open]")
+    page.fill(id="shop", shards="2", replicas="0", password=PASSWORD)
+    page.confirm("Create a cluster")
+    page.confirm("2 nodes start")
+    page.wait("#job-list", "shop")
+    browser.refresh()
+    wait_until(lambda: "shop is available" in page.text("#jobs"), "the reloaded page says so", within_s=90)
+    host, _, port = page.text("#clusters code").split()[0].rpartition(":")
+    tls = {"ssl": True, "ssl_ca_certs": str(manager.directory / "tls" / "ca.crt"), "password": PASSWORD}
+    with RedisCluster(host, int(port), **tls) as client:
+        client.mset_nonatomic({f"cart:{number}": "x" * 10_000 for number in range(200)})
+
+    page.press("#clusters a")
+    page.wait("#numbers [data-key=keys]", "200")
+    page.go("keys?key=cart:1")
+    page.wait("#key", "10,000 bytes")
+    page.go("namespaces")
+    page.press("#make-namespace")
+    page.fill(namespace="carts", prefix="cart:", maxmemory="1536kb")  # half of the keys fit, but not all
+    page.confirm("A namespace counts")
+    page.wait("#ask[open] p", "MAXMEMORY 1536kb")
+    assert "Warning" not in page.text("#ask p")
+    page.press("#ask .sure")
+    page.wait("#namespace-list", "200")
+
+    page.go("overview")
+    page.press("[data-key=scale]")
+    page.fill(shards="1")
+    page.confirm("Shards add capacity")
+    page.wait("#ask[open] p", "To keep all keys, raise")
+    browser.get("about:blank")
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    """With TLS and passwords."""
+    port = free_ports(5)[0]
+    settings = f"http-port={port}", "maxmemory=50mb", "maxmemory-policy=allkeys-lru"
+    with running_cluster(tmp_path_factory.mktemp("secured"), shards=2, settings=settings) as cluster:
+        cluster.url = f"http://127.0.0.1:{port + 4}/console"
+        yield cluster
+
+
+def test_with_tls_a_failed_job_stays_until_it_is_dismissed(
+    secured: LocalCluster, browser: webdriver.Chrome
+) -> None:
+    secured.node(secured.port).execute_command("ACL SETUSER ada on >word +@all %R~* ~own:*")
+    wait_until(lambda: all("ada" in secured.node(port).acl_users() for port in secured.all_ports()))
+    with secured.client() as client:
+        client.set("foreign:1", 1)
+    page = log_in(browser, secured.url, "ada", "word")
+    page.go("keys?pattern=foreign:*")
+    page.wait("[data-key='delete matching']")
+    page.press("[data-key='delete matching']")
+    page.wait("#ask[open]", "1 key")
+    page.fill(typed="delete")
+    page.press("#ask .sure")
+    page.wait("#job-list .bad", "left 1 that this user may not delete")
+    browser.refresh()
+    page.wait("#job-list .bad", "The deletion job of")
+    assert browser.execute_script(UNREADABLE) == []
+
+    page.press("#job-list button")
+    wait_until(lambda: not page.find("#job-list p"), "it has gone")
+    browser.execute_script("sessionStorage.awaited = JSON.stringify(['of an earlier process'])")
+    browser.refresh()
+    page.wait("#jobs", "no longer knows your job")
+    assert page.find("#job-list p") == []
+
+
+def test_with_tls_a_quota_evicts_what_its_dialog_says(
+    secured: LocalCluster, browser: webdriver.Chrome
+) -> None:
+    keys = [f"cart:{number}" for number in range(200)]
+    page = log_in(browser, secured.url, "", PASSWORD)
+    with secured.client() as client:
+        client.mset_nonatomic(dict.fromkeys(keys, "x" * 10_000))
+        page.go("namespaces")
+        page.press("#make-namespace")
+        page.fill(namespace="carts", prefix="cart:", maxmemory="100kb")
+        page.confirm("A namespace counts")
+        page.wait("#ask[open] p", "Warning: about")
+        told = int(page.text("#ask p").partition("Warning: about")[2].split()[0])
+        page.confirm("are evicted")
+        wait_until(lambda: abs(len(keys) - client.exists(*keys) - told) <= 2, f"{told} keys are evicted")
+
+
+def test_with_tls_a_failover_stays_listed_when_its_winner_restarts(
+    secured: LocalCluster, browser: webdriver.Chrome
+) -> None:
+    page = log_in(browser, secured.url, "", PASSWORD)
+    page.wait("#health h1", "Healthy")
+    winner = page.text("#map .member:has([data-key^=take]) code").split()[0]
+    page.press("[data-key^=take]")
+    page.confirm(f"{winner} becomes the primary")
+    page.wait("#failover-list", f"{winner} took over")
+    secured.whole()
+
+    port = int(winner.rpartition(":")[2])
+    os.kill(secured.pid(port), signal.SIGKILL)
+    page.wait("#failover-list", f"took over from {winner}")
+    secured.whole()
+    assert all(
+        each[b"new-epoch"] < 0 for each in secured.node(port).execute_command("CLUSTER", "FAILOVER-LOG")
+    )
+    browser.refresh()
+    page.wait("#health h1", "Healthy")
+    page.wait("#failover-list", f"{winner} took over")
+
+
+def test_with_tls_no_figure_hides_a_shard_that_is_down(
+    secured: LocalCluster, browser: webdriver.Chrome
+) -> None:
+    view = secured.whole()
+    primary = view.primaries()[1]
+    pids = [secured.pid(each.address.port) for each in (primary, *view.replicas_of(primary.id))]
+    missing = f"The keys of {primary.address} are out of reach."
+    assert secured.node(secured.router_port).ping()
+    with secured.client() as client:
+        client.mset_nonatomic({f"page:{number}": 1 for number in range(20)})
+    page = log_in(browser, secured.url, "", PASSWORD)
+    page.go("keys?pattern=page:*")
+    page.wait("[data-key='delete matching']")
+
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        page.wait("#missing", missing)
+        for button in ("[data-key='delete matching']", "#back-up"):
+            page.press(button)
+            wait_until(lambda: not page.find("#jobs [role=status]"), "the reply")
+            assert (page.find("#ask[open]"), missing in page.text("#jobs p:last-child")) == ([], True)
+        page.go("overview")
+        page.wait("#numbers [data-key=keys]", "≥")
+        page.go("clients")
+        page.wait("[data-key='close of the user default']")
+        page.press("[data-key='close of the user default']")
+        page.wait("#ask[open] p", "That leaves out 2 members")
+
+        page.go("command")
+        for line, warning in (
+            ("flushall", missing),
+            ("config set maxmemory 2mb", missing),
+            ("namespace set pages prefix page: maxmemory 1kb", "not all keys could be counted"),
+        ):
+            page.type(line)
+            page.press("#typed button")
+            page.wait("#ask[open] p", warning)
+            page.press("#ask button")
+        page.type("dbsize")
+        page.press("#typed button")
+        page.wait("#replies", f"(incomplete) {missing}")
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+    wait_until(lambda: not page.text("#missing"), "the shard is back")
 
 
 def test_an_operator_sees_what_is_on_disk(tmp_path: Path, browser: webdriver.Chrome) -> None:
