@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import json
 import secrets
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection
 from contextvars import ContextVar
-from functools import partial
 from typing import Any, Final, TypeAlias
 from urllib.parse import parse_qsl
 
@@ -151,27 +150,6 @@ class Authentication:
         # Other programs on this host set cookies too, and http.cookies gives up at one that it dislikes.
         cookies = (each.strip().partition("=") for each in request.headers.get("cookie", "").split(";"))
         return next((value for name, _, value in cookies if name == self._cookie_name), "")
-
-
-def for_this_machine(pages: Mapping[str, Page], bound: Collection[str] = ()) -> dict[str, Page]:
-    """Refuses other machines, even with a password: the port is open to them for another purpose.
-
-    Args:
-        bound: the addresses that the port listens on. A local client of one of them also comes from it.
-    """
-    # Not all of 127.0.0.0/8: a service mesh delivers the requests of other pods from 127.0.0.6.
-    own = {"127.0.0.1", "::1", *bound}
-
-    async def show(page: Page, request: HttpRequest) -> HttpResponse:
-        if request.client in own:
-            return await page(request)
-        return HttpResponse(
-            f"the console serves only its own machine, and you come from {request.client}: open it"
-            " there, or through ssh -L or kubectl port-forward\n",
-            403,
-        )
-
-    return {path: partial(show, page) for path, page in pages.items()}
 
 
 def answer_json(body: Json, status: int = 200) -> HttpResponse:

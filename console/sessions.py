@@ -6,7 +6,7 @@ is then a foreign web page in a browser that can reach the console:
     CSRF: every change needs a token, which the same-origin policy hides from that page.
     DNS rebinding: without a login, only IP addresses and names that nobody can register are accepted.
 
-Other machines never get this far: see `for_this_machine` in authentication.py.
+Browsers on other machines always need a login.
 """
 
 from __future__ import annotations

@@ -116,12 +116,16 @@ async def _start_console(
     audit: AuditLog,
 ) -> dict[str, Page]:
     """Starts the web console of a router. It is imported only if the router has an `http-port`."""
-    from console.authentication import for_this_machine
     from console.pages import Console
 
-    console = Console(seeds, hostnames, lambda _: admits(), own_login, has_password, audit)
+    # The port may be open for metrics, so other machines always need a login. A local browser can come from
+    # a bound address, but not from all of 127.0.0.0/8: a service mesh delivers other pods from 127.0.0.6.
+    local = {"127.0.0.1", "::1", *(each.host for each in seeds)}
+    console = Console(
+        seeds, hostnames, lambda client: client in local and admits(), own_login, has_password, audit
+    )
     await nursery.start(console.run)
-    return for_this_machine(console.pages(), [each.host for each in seeds])
+    return console.pages()
 
 
 if __name__ == "__main__":

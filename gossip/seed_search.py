@@ -32,7 +32,8 @@ PAUSE_MS_MIN: Final = 125
 PAUSE_MS_MAX: Final = 2_000
 NEEDS_KEY: Final = (  # a member tells a sender without its key nothing
     ". If that cluster has a gossip key, copy its file, and name the copy with --set gossip-key-file=FILE."
-    " grapevine up and setup keep it as tls/gossip.keys in their --dir"
+    " grapevine up and setup keep it as tls/gossip.keys in their --dir. If it has none, give it one with"
+    " grapevine seal"
 )
 
 _log = logging.getLogger("grapevine.gossip")
@@ -110,6 +111,7 @@ class SeedSearch:
         except OSError as error:
             self._report(seed, error)
             return []
+        self._service.seed_hosts[name] = list(hosts)
         if len(hosts) > len(set(map(family_of, hosts))):
             self._service.has_several_seeds = True
         known = {self._core.meta.bus_address}

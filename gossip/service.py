@@ -101,6 +101,10 @@ TURNS_MAX: Final = 16  # after this many turns the timers run, even if more data
 BACKLOG_MIN: Final = 128  # datagrams
 LOG_PAUSE_MS: Final = 10_000
 NOT_ADMITTED: Final = "its address is not allowed on the cluster bus (cluster-allow)"
+PROTECTED: Final = (
+    "in protected mode a cluster bus without a key admits no new machine: give all members a key with"
+    " grapevine seal, or name the machine in cluster-allow"
+)
 REPLACED: Final = "it belongs to the cluster that a recovery has replaced with ours"
 CLOSE_TIMEOUT_MS: Final = 2_000
 VOTERS_PAUSE_MS: Final = 50
@@ -219,6 +223,10 @@ class Service(Membership):
         self._to_go = trio.Event()
         self.admits: Callable[[str], bool] | None = None
         """Returns whether to accept messages from an IP address. None accepts all."""
+        self.admits_without_key: Callable[[str], bool] | None = None
+        """Takes the place of a missing `admits` while we accept plain messages."""
+        self.seed_hosts: dict[str, list[str]] = {}
+        """The addresses that the names in `join` had at their last lookup."""
         self.on_exchange: Callable[[], None] = lambda: None
         """Called after another member's whole state has been merged into `topology`."""
         self._dropped: Counter[str] = Counter()
@@ -280,7 +288,9 @@ class Service(Membership):
             news_waiting=len(self.core.detector.news),
             sealed=self._seal.seals,
             without_udp=() if self._tunnels is None else self._tunnels.without_udp(),
-            is_open=self._is_exposed and self._seal.accepts_plain and self.admits is None,
+            is_open=self._is_exposed
+            and self._seal.accepts_plain
+            and not (self.admits or self.admits_without_key),
         )
 
     # -- commands ---------------------------------------------------------------------------------------
@@ -641,8 +651,11 @@ class Service(Membership):
         return False
 
     def _admit(self, source: Address) -> None:
-        if self.admits is not None and not self.admits(source[0]):
-            raise PeerError("network", NOT_ADMITTED)
+        if self.admits is not None:
+            if not self.admits(source[0]):
+                raise PeerError("network", NOT_ADMITTED)
+        elif self._seal.accepts_plain and self.admits_without_key and not self.admits_without_key(source[0]):
+            raise PeerError("network", PROTECTED)
 
     def _on_frame(self, envelope: Envelope, source: Address) -> None:
         if self._tunnels is not None:

@@ -1,7 +1,7 @@
 """Enables TLS on a running group, in the two steps of TransitEncryptionMode.
 
 preferred   Each process gets an extra TLS port. The primary and reader endpoints accept TLS and plain text.
-required    Members use TLS with each other and encrypt the cluster bus. Then they restart one by one with a
+required    Members use TLS with each other. Then they restart one by one with a
             TLS-only port, replicas first. Primaries hand over.
 
 Both steps are idempotent, so an interrupted one is run again.
@@ -19,6 +19,7 @@ import trio
 
 from client.call import Refused, call_ok
 from client.tls import speak_tls_in_task
+from deploy.local.access.bus_key import bus_key_file
 from deploy.local.access.certificates import make_certificates
 from deploy.local.access.tls_files import ca_file, tls_directory
 from deploy.local.plan import ClusterPlan
@@ -82,7 +83,8 @@ async def require(plan: ClusterPlan, observe: Observe) -> None:
     """
     if not ca_file(plan.directory).exists():
         speak_tls_in_task(None)
-        await _seal_bus(plan)
+        if not bus_key_file(plan.directory).exists():  # a group of 0.12 that has run ever since
+            await _seal_bus(plan)
         await send_to_all(plan, "CONFIG", "SET", "tls-replication", "yes", "tls-cluster", "yes")
         _copy_certificates(plan)  # processes that start from now on require TLS
     observed = await _wait_healthy(observe)
@@ -136,5 +138,7 @@ async def _seal_bus(plan: ClusterPlan) -> None:
 def _copy_certificates(plan: ClusterPlan) -> None:
     source, target = tls_directory(offered(plan.directory)), tls_directory(plan.directory)
     target.mkdir(exist_ok=True)
-    for name in ("gossip.keys", "node.key", "node.crt", "ca.key", "ca.crt"):  # the last one marks the end
+    if not bus_key_file(plan.directory).exists():
+        shutil.copy2(source / "gossip.keys", target)
+    for name in ("node.key", "node.crt", "ca.key", "ca.crt"):  # the last one marks the end
         shutil.copy2(source / name, target / name)

@@ -25,7 +25,8 @@ AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru"}
 # The manager sets these for each process, or equally for all groups.
 _OWN: Final = frozenset({
     "zone", "machine",
-    "port", "bind", "dir", "logfile", "daemonize", "pidfile", "supervised", "maxmemory", "dbfilename",
+    "port", "bind", "member-bind", "dir",
+    "logfile", "daemonize", "pidfile", "supervised", "maxmemory", "dbfilename",
     "appenddirname", "appendfilename", "aclfile", "requirepass", "masteruser", "masterauth", "replicaof",
     "accept-unneeded-auth", "rename-command", "replication-group", "protected-mode", "http-port",
     "gossip-key-file", "iam-key-file", "encryption-key-file", "lease-ms", "locale-collate", "cluster-port",

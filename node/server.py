@@ -99,7 +99,7 @@ from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
 from node.network.client_ports import ClientPorts
 from node.network.endpoints import member_address
-from node.network.listeners import addresses_to_bind
+from node.network.listeners import addresses_for_members, member_bind
 from node.network.member_tls import MemberTls, watch_tls_files
 from node.persistence.file_keys import watch_file_keys
 from node.persistence.manager import Persistence
@@ -264,7 +264,7 @@ class Node:
         self.indexes: SavedIndexes = LazyIndexes(self.engine)
         self.users: Users = users_of(self)
         watch_renames(config, self.engine)
-        self.ports = ClientPorts(config, self.pump)
+        self.ports = ClientPorts(config, self.pump, member_bind(config))
         self.memcached = MemcachedPort(self, self.ports)
 
     # ----------------------------------------------------------------------------------- for commands
@@ -491,7 +491,7 @@ class Node:
         self.replication.excuse(self.engine.last_halt_ms)
 
     def _own_address(self) -> Address:
-        host = addresses_to_bind(self.config)[0]
+        host = addresses_for_members(self.config)[0]
         return Address({"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), self.replication.port)
 
     async def _load(self, found: bool) -> None:

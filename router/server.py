@@ -70,7 +70,14 @@ from node.network.certificate_expiry import CertificateExpiry
 from node.network.client_networks import guard_bus
 from node.network.client_ports import ClientPorts
 from node.network.kept_listeners import KEPT
-from node.network.listeners import BACKLOG, addresses_to_bind, allow_clients, listening
+from node.network.listeners import (
+    BACKLOG,
+    addresses_for_members,
+    addresses_to_bind,
+    allow_clients,
+    listening,
+    member_bind,
+)
 from node.network.member_tls import MemberTls, watch_tls_files
 from node.network.shared_listeners import SHARED
 from node.persistence.file_keys import watch_file_keys
@@ -120,8 +127,8 @@ StartConsole: TypeAlias = Callable[
     Awaitable["dict[str, Page]"],
 ]
 """Starts the web console in a nursery and returns its pages. The caller supplies it, because console/ lies
-above router/. It gets the router's addresses, its host names, whether a browser may go without a login,
-the router's own login, `Users.has_password`, and the router's audit log."""
+above router/. It gets the router's addresses, its host names, whether a local browser may go without a
+login, the router's own login, `Users.has_password`, and the router's audit log."""
 
 
 class Router:
@@ -218,7 +225,8 @@ class Router:
         self.users.watchers.append(self.proxy.states.on_users_changed)
         self._tags.on_invalidated = self.proxy.hot.forget
         self.pump.on_close = self._on_close
-        self.ports = ClientPorts(config, self.pump)
+        self._is_proxy = config.text("router-mode") == "proxy"
+        self.ports = ClientPorts(config, self.pump, "" if self._is_proxy else member_bind(config))
         self._local_port = LocalPort(config, self.pump)
         self._redirecting = RedirectingPort(self.pump, self.proxy)
         self._cut_off = CutOff(self.pump, self.ports, self.endpoints, self._redirecting)
@@ -278,7 +286,7 @@ class Router:
 
     def _info_replication(self) -> Iterable[tuple[str, object]]:
         # The metrics show this role. Clients get the one of their port (replica_role.py).
-        yield "role", "master" if self.config.text("router-mode") == "proxy" else "router"
+        yield "role", "master" if self._is_proxy else "router"
         yield "connected_slaves", 0
         yield "master_repl_offset", 0
 
@@ -307,6 +315,8 @@ class Router:
             yield "grapevine_sibling_ports", ",".join(map(str, self._siblings.ports))
         if self.config.flag("router-hide-cluster"):
             yield "grapevine_router_hides_cluster", 1
+        if bind := self.config.text("member-bind"):
+            yield "grapevine_member_bind", bind
         yield from self.proxy.info_fields()
         yield from self.proxy.states.refusals.info_fields()
         yield from self._redirected.info_fields(self.pump.sessions.values())
@@ -323,14 +333,13 @@ class Router:
         """
         report_clients_of(self.pump)
         self.settings.apply()
-        carries = self.config.text("router-mode") == "proxy"
         memcached = MemcachedListeners(self.config, self.pump, self.ports)
 
         with ExitStack() as stack:
             stack.callback(self._tags.close)
             stack.enter_context(self.ports.bound())
             stack.enter_context(memcached.bound())
-            self.ports.protocol = ProxyPort(self.proxy) if carries else self._redirecting
+            self.ports.protocol = ProxyPort(self.proxy) if self._is_proxy else self._redirecting
             beside = self._bind_proxy_ports(stack)
 
             async with trio.open_nursery() as nursery:
@@ -374,7 +383,9 @@ class Router:
                 self.ports.open()
                 for listener, protocol in beside:
                     self.ports.open_beside(self.pump, listener, protocol)
-                local_protocol = self.ports.protocol if carries else ProxyPort(self.proxy, isolated=True)
+                local_protocol = (
+                    self.ports.protocol if self._is_proxy else ProxyPort(self.proxy, isolated=True)
+                )
                 await nursery.start(self._local_port.run, local_protocol, stack, self._stop)
                 if memcached.wanted:
                     memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
@@ -403,7 +414,7 @@ class Router:
     async def _meet_siblings(self, siblings: SiblingLinks, nursery: trio.Nursery, stack: ExitStack) -> None:
         """Opens the router's own port, and returns when the siblings know it. Raises StartError."""
         nursery.start_soon(SiblingLimits(self, siblings).run)
-        for listener in stack.enter_context(listening(self.config, OWN_PORT)):
+        for listener in stack.enter_context(listening(self.config, OWN_PORT, bind=member_bind(self.config))):
             self.ports.open_beside(
                 self.pump, listener, self._redirecting, secure=is_own_port_secure(self.config)
             )
@@ -434,7 +445,7 @@ class Router:
     def _bind_proxy_ports(self, stack: ExitStack) -> list[tuple[socket.socket, ProxyPort]]:
         """The proxy's listeners beside the main port. `stack` closes them. Raises StartError."""
         protocols = {PROXY_PORT: ProxyPort(self.proxy, isolated=True)}
-        if self.config.text("router-mode") == "proxy":
+        if self._is_proxy:
             protocols["router-reader-port"] = ProxyPort(self.proxy, reads=True)
         return [
             (listener, protocol)
@@ -449,7 +460,8 @@ class Router:
             return {}
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}
         port = self.config.integer("port" if present_tls() is None else "tls-port")
-        seeds = [Address(host.get(address, address), port) for address in addresses_to_bind(self.config)]
+        bound = addresses_to_bind(self.config) if self._is_proxy else addresses_for_members(self.config)
+        seeds = [Address(host.get(address, address), port) for address in bound]
 
         def admits() -> bool:
             """A browser must not get in by the router's certificate."""

@@ -12,6 +12,7 @@ from bench.harness.servers import Kind, grapevine_kind, in_cluster, running, wit
 from chaos.launching import READY_S, ServerFailed, launched
 from client.resp import encode_command
 from client.topology import parse_fields
+from deploy.local.access.bus_key import bus_key_file
 from deploy.local.spawn import grapevine_argv
 from gossip.slots import SLOT_COUNT, slot_of
 
@@ -76,7 +77,9 @@ def cluster(shards: int, directory: Path) -> Iterator[list[Site]]:
     options += (f"--set={name}={value}" for name, value in CLUSTER_SETTINGS.items())
     with launched(directory / "nodes", options) as record:
         first = next(each for each in record.started if _owns_tag(each.port))
-        with running(_router_of(first.port), directory / "router") as router:
+        with running(
+            _router_of(first.port, bus_key_file(directory / "nodes")), directory / "router"
+        ) as router:
             shard = Site("a shard", first.port, first.key.pid, router.port, node_id=_id_at(first.port))
             proxy = replace(
                 shard,
@@ -89,7 +92,7 @@ def cluster(shards: int, directory: Path) -> Iterator[list[Site]]:
             yield [shard, proxy, replace(proxy, name="the proxy, whole", database=1)]
 
 
-def _router_of(node_port: int) -> Kind:
+def _router_of(node_port: int, bus_key: Path) -> Kind:
     """It does not vote. Otherwise chance would give that work to one of two routers that are compared."""
 
     def argv(port: int, directory: Path) -> list[str]:
@@ -98,7 +101,7 @@ def _router_of(node_port: int) -> Kind:
         )
 
     router = replace(grapevine_kind(), argv=argv, greeting=encode_command("DBSIZE"), welcome=b":")
-    return with_settings(router, {**CLUSTER_SETTINGS, "router-votes": "no"})
+    return with_settings(router, {**CLUSTER_SETTINGS, "router-votes": "no", "gossip-key-file": str(bus_key)})
 
 
 def _id_at(port: int) -> bytes:

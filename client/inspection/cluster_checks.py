@@ -188,8 +188,7 @@ def open_bus(views: Iterable[NodeView]) -> Iterator[Finding]:
         yield Finding(
             f"the cluster bus of {_named(members)} is open: any machine that reaches it can join and change"
             " users, without a password",
-            "Give all members a gossip-key-file (docs/operate/security.md#gossip-keys). With a password and"
-            " no outside members, grapevine down and up do that.",
+            "Give all members a key with grapevine seal.",
         )
 
 

@@ -19,7 +19,7 @@ from client.inspection.node_view import (
 )
 from client.login import PASSWORD_VARIABLE
 from client.tls import present_tls
-from client.topology import Address, BadView
+from client.topology import Address, BadView, is_loopback
 
 BUSY_TIMEOUT_MS: Final = 8_000  # for the second attempt at members that are slow but alive
 OF_ANOTHER_CLUSTER: Final = "a member of another cluster has taken this address"
@@ -113,6 +113,18 @@ def _is_same(view: NodeView, other: NodeView | str) -> bool:
     if isinstance(other, str):
         return False
     return other.id == view.id != "" or other.info.get("run_id") == view.info.get("run_id", "")
+
+
+def explain_closed_members(view: NodeView, members: Views) -> str:
+    """The error message if a router answers from afar, but keeps its nodes to other addresses; else ''."""
+    bind = view.info.get("grapevine_member_bind")
+    answers = [members.get(line.address) for line in view.lines if line.slots]
+    if not bind or is_loopback(view.address.host) or any(isinstance(each, NodeView) for each in answers):
+        return ""
+    return (
+        f"{view.address} answers, but its nodes listen only at {bind}. Work on its machine, or open them"
+        f" there with grapevine restart --set member-bind={view.address.host}"
+    )
 
 
 def explain_missing_tls(view: NodeView, members: Views) -> str:

@@ -11,7 +11,7 @@ import trio
 
 from client.inspection.discovery import explain_no_answer
 from client.inspection.node_view import NodeView
-from client.topology import Address
+from client.topology import Address, is_loopback
 from console.local_server import serve_here
 from console.members import observe_cluster
 from deploy.access_options import add_access
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Prints the URL of a running cluster's console, and opens it if there is a desktop. If no router"
-        " serves a console (parameter http-port), this command serves one to this machine only, until"
-        " Ctrl-C."
+        " at a loopback address serves a console (parameter http-port), this command serves one to this"
+        " machine only, until Ctrl-C."
     )
     add_access(parser)
 
@@ -42,13 +42,14 @@ def open_console(address: Address, screen: Screen) -> int:
         screen.failed(explain_no_answer(address, reason))
         return 1
     for where, each in members.items():
-        if isinstance(each, NodeView) and (port := each.number("grapevine_console_port")):
+        port = each.number("grapevine_console_port") if isinstance(each, NodeView) else 0
+        if port and is_loopback(where.host):  # another machine's console needs a password, and has no TLS
             _show(Address(where.host, port), screen)
             return 0
 
     def announce(own: Address) -> None:
         _show(own, screen)
-        screen.note("no router has an http-port, so this process serves the console until Ctrl-C")
+        screen.note("no local router has an http-port, so this process serves the console until Ctrl-C")
 
     trio.run(serve_here, address, announce)
     return 0

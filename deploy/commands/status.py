@@ -12,7 +12,12 @@ import trio
 
 from client.errors import Failed
 from client.inspection.databases import WHOLE_FOR_CLUSTER_CLIENTS, Database
-from client.inspection.discovery import discover, explain_missing_tls, explain_no_answer
+from client.inspection.discovery import (
+    discover,
+    explain_closed_members,
+    explain_missing_tls,
+    explain_no_answer,
+)
 from client.inspection.failover_history import collect
 from client.inspection.namespace_usage import Usage
 from client.inspection.node_view import NodeView
@@ -76,7 +81,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
             " CLUSTER. For a group of grapevine manage, use the user grapevine or describe-replication-groups"
         )
         return 1
-    if text := explain_missing_tls(view, seen):
+    if text := explain_missing_tls(view, seen) or explain_closed_members(view, seen):
         screen.failed(text)
         return 1
 

@@ -129,6 +129,13 @@ GROUPS: Final = {
             changes=True,
         ),
         Command(
+            "seal",
+            "give the cluster bus of a running cluster a key, so that no stranger can join",
+            "deploy.commands.seal",
+            talks=True,
+            changes=True,
+        ),
+        Command(
             "delete",
             "delete the keys that match a pattern, on all shards",
             "deploy.commands.delete",

@@ -15,7 +15,6 @@ from deploy.commands.common_options import DIRECTORY, BadOptions, whole_number
 
 if TYPE_CHECKING:
     from deploy.commands.plain_screen import PlainScreen
-    from node.config.config import Config
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -246,11 +245,7 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
     except ConfigError as error:
         raise BadOptions(str(error)) from None
 
-    preset = list(PRESET) if options.drop_in else []
-    if options.auth or (options.drop_in and _is_protected(options.directory.absolute(), config)):
-        preset.append("protected-mode")  # nobody gets in without a password
-
-    for line in differing_defaults(config, preset):
+    for line in differing_defaults(config, PRESET if options.drop_in else ()):
         print(f"grapevine up: {line}", file=sys.stderr)
     for line in config.ignored():
         print(f"grapevine up: warning: {line}", file=sys.stderr)
@@ -263,21 +258,3 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
             file=sys.stderr,
         )
     return said
-
-
-def _is_protected(directory: Path, config: Config) -> bool:
-    """Whether a drop-in has protected mode without a line. One that is older than 0.12 has not."""
-    from deploy.local.access.bind import protection_for
-    from deploy.local.first_start import origin_of
-    from deploy.local.life import Stage
-    from deploy.local.plan import PlanError, last_settings
-    from deploy.local.record import RecordError, read_record
-
-    try:
-        record = read_record(directory)
-        is_new = origin_of(directory, record) is Stage.CREATING  # also after a failed first start
-    except (RecordError, PlanError, OSError):  # the start reports it
-        return False
-
-    settings = protection_for(config) if record is None or is_new else record.settings
-    return last_settings(settings).get("protected-mode") == "yes"

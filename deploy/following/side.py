@@ -14,7 +14,7 @@ from client.call import Refused, call_ok, connect
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed
 from client.inspection.databases import held_by, layout_of
-from client.inspection.discovery import strangers_among
+from client.inspection.discovery import explain_closed_members, strangers_among
 from client.inspection.node_view import NodeView, Views, observe_all
 from client.login import Login, acting_as
 from client.resp import Reply, encode_command
@@ -188,7 +188,8 @@ async def survey(side: Side, *, ascend: bool = True) -> Layout:
     silent = tuple(view for view in views.values() if isinstance(view, str))
     owners = sorted((node for node in nodes if node.owned), key=lambda node: node.owned)
     if entry.cluster and not owners:
-        raise Failed(f"no primary of {side} answers ({'; '.join(silent) or 'no slot is assigned'})")
+        reasons = explain_closed_members(entry, views) or "; ".join(silent) or "no slot is assigned"
+        raise Failed(f"no primary of {side} answers ({reasons})")
     replicas = tuple(node for node in nodes if node.role == "replica" and not node.owned)
     return Layout(side, tuple(owners) if entry.cluster else (entry,), replicas, silent)
 

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 
 from client.errors import Failed
 from client.ports import BUS_OFFSET
+from client.topology import is_loopback
 from deploy.local.encryption_key import key_file_in_use
 from deploy.local.plan import ClusterPlan, ProcessPlan
 from gossip.saved_state import SavedState
@@ -46,21 +47,31 @@ def any_state_shows(plan: ClusterPlan, holds: Callable[[SavedState], bool]) -> b
 
 
 def has_outside_members(plan: ClusterPlan) -> bool:
-    """Whether the state files list a member that the launcher does not start, or cannot be read.
-
-    One that is down counts, because it may return.
-    """
+    """Whether the state files list a member that the launcher does not start, or cannot be read."""
     try:
-        states = _states_of(plan)
+        return bool(_outside_hosts(plan))
     except Failed:
         return True
+
+
+def has_remote_members(plan: ClusterPlan) -> bool:
+    """Whether the state files list such a member at another address than the loopback."""
+    try:
+        return not all(map(is_loopback, _outside_hosts(plan)))
+    except Failed:  # the node reports it, and meanwhile no port must open
+        return False
+
+
+def _outside_hosts(plan: ClusterPlan) -> list[str]:
+    """A member that is down counts, because it may return. Raises Failed."""
+    states = _states_of(plan)
 
     # A process that has lost its directory leaves an old id at its address.
     own = {each for state in states for each in (state.member_id, state.address)}
     hosts = {state.address[0] for state in states if state.address}
     own |= {(host, each.port + BUS_OFFSET) for host in hosts for each in plan.processes()}
     listed = (each for state in states for each in (*state.members, *state.former) if each.status != "left")
-    return any(own.isdisjoint((each.member, each.meta.bus_address)) for each in listed)
+    return [each.meta.host for each in listed if own.isdisjoint((each.member, each.meta.bus_address))]
 
 
 def has_lost_members(plan: ClusterPlan) -> bool:

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from deploy.local.access.bind import with_loopback
+from deploy.local.access.bind import member_bind_of, with_loopback
 from deploy.local.access.bus_key import bus_key_file
 from deploy.local.access.password import (
     own_config,
@@ -51,6 +51,8 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         bind = config.text("bind")
         if not plan.host and (completed := with_loopback(bind)) != bind:
             words += ["--set", f"bind={completed}"]
+        if member_bind := member_bind_of(plan, config):
+            words += ["--set", f"member-bind={member_bind}"]
     return move_secrets_to_file(words, plan.process_directory(process))
 
 

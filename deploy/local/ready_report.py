@@ -12,14 +12,16 @@ from client.inspection.node_view import NodeView
 from client.ports import LOCAL_HOST
 from client.settings import settings_at
 from client.topology import Address, parse_address
+from deploy.local.access.bind import member_bind_of
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.access.password import shared_config
 from deploy.local.hints import hints_of
 from deploy.local.launched import Launched
 from deploy.local.memcached import memcached_row
-from deploy.local.plan import MEMCACHED, describe_data
-from node.cluster.announcement import announced, is_loopback
+from deploy.local.plan import MEMCACHED, ClusterPlan, describe_data
+from node.cluster.announcement import announced, is_loopback, reachable
 from node.config.config import ConfigError, StartError
+from node.network.listeners import addresses_to_bind
 
 
 def report_missing_copies(cluster: Launched) -> None:
@@ -59,16 +61,26 @@ async def report_ready(
         needs = await needs.checked_at(answering[0])
 
     hints = (*first_hints, *hints_of(replace(cluster.plan, ports=ports), needs))
-    if host := _announced_host(cluster):
-        rows = [replace(row, address=str(parse_address(row.address)._replace(host=host))) for row in rows]
-        hints = (*hints, f"remote   clients on other machines use {host} in place of {LOCAL_HOST}")
+    for_clients, for_members = _outward_hosts(cluster.plan)
+    if not is_loopback(for_members):
+        rows = [
+            replace(row, address=str(parse_address(row.address)._replace(host=for_members))) for row in rows
+        ]
+    if not is_loopback(for_clients):
+        hints = (*hints, f"remote   clients on other machines use {for_clients} in place of {LOCAL_HOST}")
     cluster.reporter.ready(rows, hints, plain=independent or cluster.plan.shards == 1)
 
 
-def _announced_host(cluster: Launched) -> str:
-    """The address for other machines, if `bind` admits them; else ''. The launcher uses the loopback."""
+def _outward_hosts(plan: ClusterPlan) -> tuple[str, str]:
+    """The addresses that other machines use for the clients' ports and for the members'."""
+    if plan.host:
+        return LOCAL_HOST, LOCAL_HOST
     try:
-        host = announced(shared_config(cluster.plan.directory, cluster.plan.settings), "node").host
+        config = shared_config(plan.directory, plan.settings)
+        for_clients = config.text("cluster-announce-ip") or reachable(addresses_to_bind(config))
+        config = shared_config(
+            plan.directory, (*plan.settings, f"member-bind={member_bind_of(plan, config)}")
+        )
+        return for_clients, announced(config, "node").host
     except (ConfigError, StartError):  # the file has changed since the processes read it
-        return ""
-    return "" if cluster.plan.host or is_loopback(host) else host
+        return LOCAL_HOST, LOCAL_HOST

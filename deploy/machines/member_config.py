@@ -24,7 +24,8 @@ CONTAINERS_MACHINE: Final = "host"  # the parameter `machine` of all containers 
 _MANAGED: Final = {
     **dict.fromkeys(("requirepass", "masterauth"), "write the password into the file `password`"),
     **dict.fromkeys(
-        ("bind", "join", "cluster-announce-ip", "machine"), "it follows from the list of machines"
+        ("bind", "member-bind", "join", "cluster-announce-ip", "machine"),
+        "it follows from the list of machines",
     ),
     **dict.fromkeys(("port", "tls-port", "cluster-port"), "use --port and --router-port"),
     **dict.fromkeys(("cluster-announce-port", "cluster-announce-bus-port"), "each process has its own"),

@@ -31,7 +31,7 @@ from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
 from deploy.backups.start_data import StartData, for_new_drop_in
 from deploy.container import find_container
-from deploy.local.access.bind import protection_for, with_loopback
+from deploy.local.access.bind import with_loopback
 from deploy.local.access.bus_key import make_bus_key
 from deploy.local.access.default_user import Unconfirmed, WantedPassword, password_hint, require_password
 from deploy.local.access.member_login import (
@@ -101,7 +101,7 @@ from deploy.operations.disk_space import start_warnings
 from deploy.operations.rolling import canonical, overridden
 from deploy.operations.start_memory import check_processes, why_data_is_short, why_no_replica
 from node.config.config import Config, ConfigError, StartError
-from node.network.listeners import addresses_to_bind
+from node.network.listeners import addresses_for_members, addresses_to_bind
 from node.slots.shape_planner import some
 from router.dump.kept_copies import prune
 
@@ -287,10 +287,7 @@ class _Start:
                 f" saves to {self._directory}"
             )
             options = replace(options, restore=(data.path,))
-
-        # A typed `bind` turns protected mode off, but a line of redis.conf does not.
-        protection = protection_for(Config.load(options.config_file, options.typed_settings))
-        self._options = replace(options, settings=(*protection, *options.settings))
+        self._options = options
 
     def _open_backup(self) -> BackupSource:
         """Also completes the options with the backup's shape."""
@@ -389,6 +386,7 @@ class _Start:
         """Refuses invalid settings and taken ports before anything starts. Returns the shared settings."""
         config = shared_config(self._directory, plan.settings)
         addresses_to_bind(config)  # refuses a `bind` without any address of this machine
+        addresses_for_members(config)
         bind = config.text("bind")
         if not plan.host and len(with_loopback(bind).split()) > len(bind.split()):
             self._reporter.note(

@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from console.authentication import for_this_machine
+from console.sessions import is_here
 from node.monitoring.http import Page, find_page, show_page
 from node.network.http_server import Answer, Limits, RawRequest, Response
 
@@ -23,11 +23,15 @@ API_LIMITS: Final = Limits(
 
 def with_pages(pages: Mapping[str, Page], api: Answer) -> Answer:
     """Routes the paths in `pages`, as for `serve_http`, to their handlers, and all others to the API."""
-    # A signature gives no secret away; a login does, and nothing is encrypted here.
-    local_pages = for_this_machine(pages)
 
     async def answer(request: RawRequest) -> Response:
-        page = find_page(local_pages, request)
-        return await (api(request) if page is None else show_page(page, request))
+        page = find_page(pages, request)
+        if page is None:
+            return await api(request)
+        if not is_here(request.client):
+            # A signature gives no secret away; a login does, and nothing is encrypted here.
+            text = b"the console is for this machine: come through a tunnel, or a proxy with TLS\n"
+            return Response(403, "text/plain", text)
+        return await show_page(page, request)
 
     return answer

@@ -27,12 +27,10 @@ from urllib.parse import quote, unquote
 
 import trio
 
-from client.call import Refused, call_ok
-from client.login import MEMBER_USER, WAY_BACK_PREFIX, Login, acting_as
-from client.settings import as_dict
+from client.login import MEMBER_USER, WAY_BACK_PREFIX, acting_as
 from gossip.proposal import VALUE_BYTES_MAX
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import USER_PREFIX, MemberView
+from gossip.topology import USER_PREFIX
 from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
 from node.acl.user_batch import WAITING, UserBatch
@@ -42,8 +40,7 @@ from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, requirepass_rules
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
-from node.network.endpoints import member_address
-from node.network.inquiry import OLDER, SILENT, ask_members
+from node.network.inquiry import SILENT, ask_members
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -437,28 +434,12 @@ class ClusterUsers:
             for member, answer in answers:
                 if not isinstance(answer, str) and answer:
                     raise _locked_out(name, f"{member.host}:{member.port}", answer[name])
-                if answer == OLDER and (problem := await self._problem_of_older(member, name, rules)):
-                    raise _locked_out(name, f"{member.host}:{member.port}", problem)
 
             # A member refuses our login until it has heard of the password that we have just changed to.
             is_missing = any(member.usable and answer == SILENT for member, answer in answers)
             if not is_missing or trio.current_time() >= until_s:
                 return
             await trio.sleep(RETRY_S)
-
-    async def _problem_of_older(self, member: MemberView, name: str, rules: str) -> str:
-        """A member before 0.12 judges only the members' own user, but it tells its login."""
-        words = ("GRAPEVINE", "CONFIG", "USED", "masteruser", "masterauth")
-        try:
-            with acting_as(self._users.member_login):
-                reply = await call_ok(member_address(member), *words, timeout_ms=CHECK_MS)
-        except Refused as error:  # it counts as silent
-            log.info("cannot read a member's login: %s", error)
-            return ""
-
-        values = as_dict(reply if isinstance(reply, list) else ())
-        login = Login(values.get("masteruser", ""), values.get("masterauth", ""))
-        return self._users.login_problem_with(login, name, self._account(name, rules) if rules else None)
 
     def _with_rules(self, account: Account, rules: Sequence[str]) -> Account:
         try:

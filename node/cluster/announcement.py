@@ -1,6 +1,6 @@
 """Chooses the address and ports that a node or router announces to the cluster.
 
-    bind, port, cluster-port --------> where we listen for clients and for the cluster bus
+    member-bind, port, cluster-port -> where we listen for clients and for the cluster bus
     cluster-announce-* --------------> the address, ports and hostname to announce instead
     cluster-preferred-endpoint-type -> which of these MOVED, ASK, CLUSTER SLOTS and SHARDS use
 
@@ -26,7 +26,7 @@ from gossip.service import BUS_PORT_OFFSET, SelfMeta
 from node.config.config import Config, StartError
 from node.config.service_parameters import OWN_PORT
 from node.config.tls_parameters import asks_members_for_tls
-from node.network.listeners import addresses_to_bind
+from node.network.listeners import addresses_for_members
 from node.version import GRAPEVINE_VERSION
 
 PORT_MAX: Final = 65_535
@@ -60,7 +60,7 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
     if not 0 < bus_port <= PORT_MAX:
         raise StartError(f"port {port} leaves no room for the bus at {bus_port}: set cluster-port")
 
-    addresses = addresses_to_bind(config)
+    addresses = addresses_for_members(config)
     try:
         hostname = _hostname(config)
         zone = _domain(config, "zone")

@@ -22,6 +22,8 @@ log = logging.getLogger("grapevine.node")
 
 PARAMETER: Final = "gossip-key-file"
 CHOICE_FILE: Final = "gossip-key-file.json"
+SEALED_FILE: Final = "sealed.keys"
+SEALING_STEPS: Final = (1, 2, 3)  # accept the key, encrypt with it, refuse plain messages
 
 
 def restore_choice(config: Config) -> "ChosenKeyFile":
@@ -73,6 +75,25 @@ def watch_gossip_keys(config: Config, service: Service, choice: "ChosenKeyFile")
     config.on_change(PARAMETER, use, now=False)
     config.after_rewrite(rewritten)
     config.on_change(FILES_PARAMETER, lambda _: service.save_soon(), now=False)
+
+
+def take_sealing_step(config: Config, key: str, step: int) -> None:
+    """Takes one of the SEALING_STEPS towards a bus with this key. It never goes back.
+
+    Raises:
+        ValueError: the key is malformed, or this member has another one.
+        OSError, SetError: it cannot be stored.
+    """
+    texts = ["none\n", f"none\n{key}\n", f"{key}\nnone\n", f"{key}\n"]
+    keyrings = list(map(Keyring.parse, texts))
+    present = load_keyring(PARAMETER, config.text(PARAMETER))
+    if present not in keyrings:
+        raise ValueError(f"this member already has another key, in {config.text(PARAMETER)}")
+
+    if keyrings.index(present) <= step:
+        file = Path(config.text("dir"), SEALED_FILE).absolute()
+        replace_file(file, texts[step].encode())
+        config.set_many([(PARAMETER, str(file))])
 
 
 class ChosenKeyFile:

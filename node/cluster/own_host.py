@@ -19,7 +19,7 @@ from node.cluster.announcement import is_address, is_loopback, reachable
 from node.config.siblings import Siblings
 from node.engine.requests.dialled_host import DIALLED, LOOPBACK
 from node.engine.sockets.channels import is_channel_fd
-from node.network.listeners import addresses_to_bind
+from node.network.listeners import addresses_for_members, addresses_to_bind
 from node.version import is_at_least
 
 if TYPE_CHECKING:
@@ -50,6 +50,11 @@ def _is_ours(host: str) -> bool:
     return can_bind(0, socket.SOCK_DGRAM, host)
 
 
+def _outward(bound: Iterable[str]) -> str:
+    """It is an IPv4 address, because the cluster bus listens in one family."""
+    return reachable([LOOPBACK, *(each for each in bound if ":" not in each and _is_ours(each))])
+
+
 class OwnHost:
     """Chooses the announced host. Create it before the service runs. It leaves other members alone."""
 
@@ -57,9 +62,11 @@ class OwnHost:
         self._config = config
         self._service = service
         self._meeting_count = 0
-        self._bound = addresses_to_bind(config)
-        has_both = "0.0.0.0" in self._bound or (LOOPBACK in self._bound and len(self._bound) > 1)
-        self._siblings = Siblings.of(config) if has_both and all(map(is_address, self._bound)) else None
+        self._for_clients = addresses_to_bind(config)
+        self._for_members = addresses_for_members(config)
+        bound = {*self._for_clients, *self._for_members}
+        has_both = "0.0.0.0" in bound or (LOOPBACK in bound and len(bound) > 1)
+        self._siblings = Siblings.of(config) if has_both and all(map(is_address, bound)) else None
         if self._siblings is not None:
             DIALLED.find = self._host_for
         if host := self.chosen():
@@ -70,7 +77,8 @@ class OwnHost:
         if self._siblings is None or self._config.text("cluster-announce-ip"):
             return ""
         others = (each for each in self._service.topology.members.values() if each.id != self._service.id)
-        return self._outward() if self._meeting_count or has_outsider(others, self._siblings) else LOOPBACK
+        is_called = self._meeting_count or has_outsider(others, self._siblings)
+        return _outward(self._for_members) if is_called else LOOPBACK
 
     async def run(self) -> None:
         """Follows the members that come and go, until cancelled."""
@@ -98,16 +106,12 @@ class OwnHost:
             return
         self._service.update_self(host=host or None)
 
-    def _outward(self) -> str:
-        """It is an IPv4 address, because the cluster bus listens in one family."""
-        return reachable([LOOPBACK, *(each for each in self._bound if ":" not in each and _is_ours(each))])
-
     def _host_for(self, session: Session | None) -> str:
         if self._config.text("cluster-announce-ip"):
             return LOOPBACK
         if session is None or is_channel_fd(session.fd):  # only the router knows what that client dialled
             try:
-                return self._outward()
+                return _outward(self._for_clients)
             except OSError as error:
                 log.warning("cannot look up this machine's address for a client: %s", error)
                 return LOOPBACK

@@ -146,7 +146,7 @@ def _inner_secrets(words: Sequence[bytes]) -> Iterable[int]:
         return range(2, len(words))
     if [word.lower() for word in words[1:3]] == [b"cluster", b"recovery"]:
         return range(4, len(words))
-    if [word.lower() for word in words[1:3]] == [b"config", b"check-login"]:
+    if [word.lower() for word in words[1:3]] in ([b"config", b"check-login"], [b"config", b"seal"]):
         return range(3, len(words))
     return secret_parameters(words)
 
@@ -160,6 +160,8 @@ def _inner_audited(words: Sequence[bytes]) -> Sequence[bytes] | None:
             return [words[0], *parameter_values(words[1:])]
         case b"config", b"reset":
             return words
+        case b"config", b"seal":
+            return words[:4]
     return None
 
 

@@ -10,8 +10,9 @@ from client.login import MEMBER_USER
 from client.phrases import Phrase
 from client.resp import as_bytes
 from node.acl.rules import RuleError
+from node.cluster.gossip_keys import SEALING_STEPS, take_sealing_step
 from node.cluster.spread_databases import objection, wanted_text
-from node.commands.arguments import shown
+from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.configuration import change, get, pairs_of, set_error
 from node.config.cluster_parameters import shared_parameter
 from node.config.config import SetError
@@ -19,7 +20,7 @@ from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.authorization import forbids_like
-from node.engine.requests.reply import CommandError, Reply
+from node.engine.requests.reply import OK, CommandError, Reply
 from node.removed import unless_removed
 
 if TYPE_CHECKING:
@@ -46,6 +47,8 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         like APPLIED, for these settings if they were decided; a bare name is a reset. It changes nothing.
     CHECK-LOGIN rules [user]
         like APPLIED: whether this member could still log in if that user, or the members' own, had the rules.
+    SEAL step key
+        for `grapevine seal`: a step towards encrypting this member's cluster bus.
     USERS version:register ...
         for other members: how many of these changes of users are in force here.
     APPLIED
@@ -81,6 +84,8 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         return _check(session, rest)
     if word == b"check-login" and len(rest) in (1, 2):
         return _check_login(session, *map(shown, rest))
+    if word == b"seal" and len(rest) == 2:
+        return _seal(session, integer(rest[0]), shown(rest[1]))
     if word == b"users" and rest:
         return _known_users(session, rest)
     if word == b"objection" and len(rest) <= 1:
@@ -101,6 +106,20 @@ def _check_login(session: Session, rules: str, name: str = MEMBER_USER) -> Reply
     except RuleError as reason:
         raise CommandError(f"ERR {reason}") from None
     return _refusals(session, {name: problem} if problem else {})
+
+
+def _seal(session: Session, step: int, key: str) -> Reply:
+    _admit(session, "config|set", [])
+    _settings(session)  # a stand-alone node has no bus
+    if step not in SEALING_STEPS or not key.isalnum():
+        raise CommandError(SYNTAX_ERROR)
+    try:
+        take_sealing_step(process_of(session).config, key, step)
+    except SetError as error:
+        raise set_error(error) from None
+    except (ValueError, OSError) as error:
+        raise CommandError(f"ERR {error}") from None
+    return OK
 
 
 def _known_users(session: Session, versions: list[bytes]) -> Reply:

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from client.login import MEMBER_USER
 from client.resp import as_bytes
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown
@@ -15,6 +14,7 @@ from node.commands.help import help_row
 from node.commands.secret_arguments import secret_parameters
 from node.config.config import Config, ConfigError, SetError
 from node.config.redis_conf import BY_ANY_NAME
+from node.config.siblings import Siblings
 from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.memory.glob import matches
@@ -38,8 +38,10 @@ def get(session: Session, args: list[bytes]) -> Reply:
         elif (text := config.show(shown(pattern.lower()))) is not None and pattern.lower() not in found:
             found[pattern] = as_bytes(text)
 
-    if session.user.limited and config.text("masteruser") == MEMBER_USER:  # that password has all rights
-        found |= {name: b"" for name in found if name.lower() in (b"masterauth", b"primaryauth")}
+    # The members' password has all rights, and outlasts every change of the clients' logins.
+    secret = [name for name in found if name.lower() in (b"masterauth", b"primaryauth")]
+    if secret and (config.is_member or Siblings.of(config)):
+        found |= dict.fromkeys(secret, b"")
     return found
 
 

@@ -106,6 +106,12 @@ PROCESS_PARAMETERS = (
         " only this machine can connect, because a new node has no password.",
     ),
     Parameter(
+        "member-bind", _TEXT, "", runtime=False, grapevine_only=True,
+        doc="Replaces `bind` for the ports that the clients of a proxy or of memcached do not need: the"
+        " cluster bus, a router's own port, and `port` and `tls-port` except with `router-mode proxy`."
+        " Empty: `bind`, but 127.0.0.1 under `grapevine up --drop-in` and `--engine memcached`.",
+    ),
+    Parameter(
         "dir", _TEXT, ".", runtime=False, per_process=True,
         doc="Directory for all files that the node writes. Each node needs its own.",
     ),

@@ -29,12 +29,6 @@ class Difference:
     matters: Callable[[Config], bool]
 
 
-def _is_open_to_others(config: Config) -> bool:
-    addresses = [word.removeprefix("-") for word in config.text("bind").split()]
-    remote = any(not each.startswith("127.") and each not in ("::1", "localhost") for each in addresses)
-    return remote and not (config.text("requirepass") or config.text("aclfile") or config.user_lines)
-
-
 DIFFERENCES: Final = (
     Difference(
         "save", "3600 1 300 100 60 10000", "the node writes no snapshots, and a restart loses its data",
@@ -44,7 +38,6 @@ DIFFERENCES: Final = (
         "maxmemory-policy", "noeviction", "the node evicts any key at maxmemory",
         lambda config: config.file is not None or config.integer("maxmemory") > 0,
     ),
-    Difference("protected-mode", "yes", "other machines get in without a password", _is_open_to_others),
     Difference(
         "bind", "* -::*", "only clients of this machine can connect", lambda config: config.file is not None
     ),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_network
@@ -93,6 +94,9 @@ SENT_BY_PROXIES: Final = frozenset(
 
 _NETWORKS: Final = Networks()
 
+# As in Redis's image: a container's clients all come from elsewhere, and its published ports say who may.
+_IS_IN_IMAGE: Final = os.environ.get("GRAPEVINE_DEFAULTS") == "redis-image"
+
 SECURITY_PARAMETERS: Final = (
     Parameter(
         "requirepass", _TEXT, "", secret=True,
@@ -107,7 +111,8 @@ SECURITY_PARAMETERS: Final = (
     ),
     Parameter(
         "masterauth", _TEXT, "", secret=True, alias="primaryauth",
-        doc="Password of `masteruser`. Empty: the process sends no password.",
+        doc="Password of `masteruser`. Empty: the process sends no password. `CONFIG GET` shows it only at a"
+        " stand-alone node.",
     ),
     Parameter(
         "accept-unneeded-auth", YesNo(), False, grapevine_only=True,
@@ -162,9 +167,10 @@ SECURITY_PARAMETERS: Final = (
         doc="Number of entries in `ACL LOG`.",
     ),
     Parameter(
-        "protected-mode", YesNo(), False,
+        "protected-mode", YesNo(), not _IS_IN_IMAGE,
         doc="Refuse clients of other machines while the user `default` needs no password. This includes"
-        " members of the cluster. Existing connections are kept.",
+        " members of the cluster. Existing connections are kept. A cluster bus without a key and without"
+        " `cluster-allow` admits only members and the hosts of `join`. In the image the default is `no`.",
     ),
     Parameter(
         "rename-commands", NamePairs(), "", grapevine_only=True, confidential=True,

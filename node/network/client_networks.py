@@ -45,7 +45,13 @@ class ClientNetworks:
         Args:
             address: `host:port`, as in CLIENT LIST.
         """
-        host = host_of(address) if self._networks else None
+        return not self._networks or self._includes(host_of(address))
+
+    def includes_host(self, text: str) -> bool:
+        """Like `admits_host`, but an empty list stands for no network."""
+        return self._includes(host_of(f"{text}:0"))
+
+    def _includes(self, host: IPv4Address | IPv6Address | None) -> bool:
         if host is None:
             return True
         return (
@@ -85,11 +91,22 @@ def _is_own(host: IPv4Address | IPv6Address) -> bool:
 
 
 def guard_bus(config: Config, service: Service) -> None:
-    """Restricts the cluster bus to known members and the addresses in `cluster-allow`."""
+    """Restricts the cluster bus to known members and the addresses in `cluster-allow`.
+
+    Without that list, protected mode does so until the bus has a key, and also admits the seeds.
+    """
     networks = ClientNetworks(
         config, lambda: (each.host for each in service.topology.members.values()), "cluster-allow"
     )
+
+    def is_expected(host: str) -> bool:
+        is_seed = any(host in service.seed_hosts.get(name, (name,)) for name, _ in service.join)
+        return is_seed or networks.includes_host(host)
+
     config.on_change(
         "cluster-allow",
         lambda _: setattr(service, "admits", networks.admits_host if networks.given else None),
+    )
+    config.on_change(
+        "protected-mode", lambda is_on: setattr(service, "admits_without_key", is_expected if is_on else None)
     )

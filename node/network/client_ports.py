@@ -46,8 +46,10 @@ class ClientPorts:
         protocol: as for Pump.listen; None for RESP. Set it before `open`.
     """
 
-    def __init__(self, config: Config, pump: Pump) -> None:
+    def __init__(self, config: Config, pump: Pump, bind: str = "") -> None:
         """
+        Args:
+            bind: replaces that parameter.
         Raises:
             StartError: there is a tls-port, and its certificate or another parameter cannot be used.
         """
@@ -55,6 +57,7 @@ class ClientPorts:
         self.protocol: Any = None
         self._config = config
         self._pump = pump
+        self._bind = bind
         self._plain: list[socket.socket] = []
         self._secure: list[socket.socket] = []
         self._local: list[socket.socket] = []
@@ -83,7 +86,7 @@ class ClientPorts:
             self._bind_secure()
             self._local = stack.enter_context(listening_at_path(self._config, "unixsocket"))
             if self._config.integer("port") or not (self._secure or self._has_paths):
-                self._plain = stack.enter_context(listening(self._config))
+                self._plain = stack.enter_context(listening(self._config, bind=self._bind))
             if by_tcp := self._plain or self._secure:
                 self.port = int(by_tcp[0].getsockname()[1])
             if self._plain:
@@ -188,7 +191,7 @@ class ClientPorts:
         opened: list[socket.socket] = []
         with ExitStack() as stack:
             if wanted:
-                opened = stack.enter_context(listening(self._config, "tls-port"))
+                opened = stack.enter_context(listening(self._config, "tls-port", bind=self._bind))
             for listener in self._secure:
                 self._pump.unlisten(listener.fileno())
             self._secure_stack.close()

@@ -89,6 +89,16 @@ def addresses_to_bind(config: Config) -> list[str]:
     return _addresses_in(config.text("bind"))
 
 
+def member_bind(config: Config) -> str:
+    """The value of `bind` for the ports that only members, followers and tools need."""
+    return config.text("member-bind") or config.text("bind")
+
+
+def addresses_for_members(config: Config) -> list[str]:
+    """Like `addresses_to_bind`, for `member_bind`."""
+    return _addresses_in(member_bind(config))
+
+
 def _addresses_in(bind: str) -> list[str]:
     words = bind.split() or ["127.0.0.1"]
     found = []

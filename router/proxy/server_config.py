@@ -9,7 +9,6 @@ from itertools import compress, count
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
-from client.login import MEMBER_USER
 from client.resp import as_bytes
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.siblings import Siblings
@@ -41,8 +40,6 @@ async def stand_alone_config(reply: bytes, config: Config) -> bytes:
     values = {name: config.show(name) or "" for name in _OF_THE_ROUTER}
     if (record := followed_conf(config)) is not None:
         values |= {name: record.own[name] for name in OF_THE_LAUNCHER}
-    if config.text("masteruser") == MEMBER_USER:  # it would outlast every change of the clients' logins
-        values |= {"masterauth": "", "primaryauth": ""}
     return await run_in_slices(with_values(reply, values | {"cluster-enabled": "no"}))
 
 

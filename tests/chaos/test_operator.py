@@ -37,6 +37,7 @@ LEFT_OUT = {
     "it needs processes that no launcher has": "restart--exec rebalance--use-empty",
     "it runs until Ctrl-C": "scale--auto scale--min scale--max scale--memory scale--load scale--after"
     " scale--cool-down",
+    "tests/cluster/test_closed_by_default.py": "seal",
     "tests/cluster/test_top.py": "disconnect",
     "tests/cluster/test_database_kind.py": "database",
     "tests/cluster/test_scale.py": "scale--ending",

@@ -60,7 +60,7 @@ def outcome(line, way):
     if way in HTTP:
         request = HTTP[way].format(f"Host: {host(HERE)}\r\nConnection: close\r\n")
         reply = line.exchange(request.encode(), lambda _: False).partition(b"\r\n")[0]
-        served, denied = b"HTTP/1.1 200", (b"HTTP/1.1 401", b"HTTP/1.1 403")
+        served, denied = b"HTTP/1.1 200", b"HTTP/1.1 401"
     elif way == "ping":
         reply, served, denied = line.resp("PING"), b"+PONG", b"-DENIED"
     elif way == "command":
@@ -208,12 +208,11 @@ def test_a_password_ends_protected_mode(site):
         set_default(">made-up")
         try:
             for door in (each for each in DOORS if not each.is_unix):
-                for way in ways(door):
+                for way in (each for each in ways(door) if each != "console"):
                     with connect(site, door, STRANGER, "") as line:
                         if way not in HTTP:
                             line.log_in(way, "default", "made-up")
-                        wanted = "denied" if way.startswith("console") else "served"
-                        assert outcome(line, way) == wanted, (door, way)
+                        assert outcome(line, way) == "served", (door, way)
         finally:
             set_default("nopass")
         assert_holds(site, ["protected-mode"], [each for each in DOORS if not each.is_tls])

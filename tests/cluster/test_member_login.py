@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +13,9 @@ import redis
 
 from client.login import MEMBER_USER
 from client.ports import free_ports
+from deploy.local.access.password import read_password
+from deploy.local.record import existing_record
+from deploy.local.shared_settings import by_key
 from gossip.state import STATE_FILE
 from tests.cluster.local import HERE, grapevine, kill_leftovers
 from tests.support.waiting import wait_until
@@ -143,3 +147,42 @@ def test_an_existing_cluster_is_warned_and_can_get_its_own_login(start) -> None:
         node.execute_command(*on_each)
     assert problems(nodes) == {""}
     replicates_again(nodes)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("kind", ["", "--drop-in", "--cluster-mode disabled", "--engine memcached --auth"])
+def test_no_reply_has_the_members_password(tmp_path: Path, kind: str) -> None:
+    shape = [] if "memcached" in kind else ["--shards", "1"]
+    settings = ["--set", "slowlog-log-slower-than=0", "--set", "enable-debug-command=yes"]
+    try:
+        started = grapevine(
+            "up", "--detach", "--dir", str(tmp_path), "--port", "0", *shape, *kind.split(), *settings
+        )
+        assert started.returncode == 0, started.stderr
+        plan = existing_record(tmp_path).plan(tmp_path)
+        secret = by_key(plan.settings)["masterauth"].encode()
+        ports = {plan.address_of(each.port).port for each in plan.processes()}
+        ports |= {plan.proxy_port, *(plan.endpoints.ports() if plan.endpoints else ())} - {0}
+
+        for port in sorted(ports):
+            replies = replies_to_an_owner(port, read_password(tmp_path))
+            assert (b"PONG" in replies, secret in replies) == (True, False), port
+    finally:
+        kill_leftovers(tmp_path)
+
+
+def replies_to_an_owner(port: int, password: str) -> bytes:
+    """Those to each command that could show it, alone, in a transaction and from a script."""
+    looks = [
+        "CONFIG GET *", "CONFIG GET masterauth", "CONFIG GET PrimaryAuth", "CONFIG GET *auth",
+        "GRAPEVINE CONFIG USED *", "GRAPEVINE CONFIG CONFIGURED masterauth", "GRAPEVINE CONFIG GET",
+        "INFO everything", "ACL LIST", "ACL LOG", "SLOWLOG GET -1", "CLIENT LIST",
+    ]  # fmt: skip
+    lines = [f"AUTH {password or 'none'}"]
+    for look in looks:
+        lines += [look, "MULTI", look, "EXEC", f"EVAL 'return redis.pcall(unpack(ARGV))' 0 {look}"]
+    lines += ["HELLO 3", *looks, "PING", "QUIT", ""]
+
+    with socket.create_connection(("127.0.0.1", port), 30) as link, link.makefile("rb") as replies:
+        link.sendall("\r\n".join(lines).encode())
+        return replies.read()

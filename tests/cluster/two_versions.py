@@ -128,7 +128,7 @@ class Members:
 
     def identity(self):
         ids = [self.ask("CLUSTER MYID", each) for each in self.nodes]
-        return ids, self.setting("masteruser"), self.setting("masterauth"), self.setting("gossip-key-file")
+        return ids, self.setting("masteruser"), self.setting("gossip-key-file")
 
     def admits(self, username, password):
         """The set of all members' verdicts."""

@@ -57,7 +57,6 @@ class Guarded(Owned):
     ca = ""  # the one that it trusts
     has_admin = False
     has_password = False  # `default` keeps strangers out
-    started_with_password = False
 
     @property
     def aclfile(self) -> Path:
@@ -66,7 +65,6 @@ class Guarded(Owned):
     def spawn(self) -> None:
         super().spawn()
         self.port = self.port or int(self.line("tls-port"))
-        self.started_with_password = self.has_password
 
     async def ask(self, *words: bytes | str | int, database: int = 0, login: Login | None = None) -> Reply:
         certificate = CLIENT_OF.get(self.ca, "")
@@ -292,19 +290,18 @@ async def look_at_access(server: Guarded) -> dict[str, object]:
     if server.cluster is None:
         return found
 
-    status = await server.until_healthy()
+    await server.until_healthy()
     plan = existing_record(server.cluster).plan(server.cluster)
     for port in (*plan.node_ports, *plan.own_ports):
         if more := beyond(await trio.to_thread.run_sync(visit_all, port, folder), ports):
             found[f"port {port} also admits"] = more[0]
 
-    # A first password that comes while it runs cannot bring a key, but the owner must be told.
     info = await server.ask("INFO", "cluster")
-    has_key = isinstance(info, bytes) and b"grapevine_gossip_sealed:1" in info
-    if not has_key and _is_reachable(plan.node_ports[0] + BUS_OFFSET):
-        is_excused = "cluster bus" in status and not server.started_with_password
-        if not is_excused:
-            found["the bus"] = "open"
+    if isinstance(info, bytes) and b"grapevine_gossip_sealed:0" in info:
+        found["the bus"] = "has no key"
+    for port in (*plan.node_ports, *plan.own_ports):
+        if _is_reachable(port) or _is_reachable(port + BUS_OFFSET):
+            found[f"port {port}"] = "listens for other machines"
     return found
 
 

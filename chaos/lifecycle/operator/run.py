@@ -29,6 +29,7 @@ from chaos.lifecycle.operator.look import KEY_COUNT, OBSERVER, VALUE, Look, admi
 from chaos.lifecycle.operator.steps import (
     DOWN_AND_UP,
     DRAWS,
+    MEMBERS_PASSWORD,
     MEMORY_FACTS,
     Action,
     Result,
@@ -41,6 +42,8 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.login import PASSWORD_VARIABLE, log_in_as
 from client.resp import ErrorReply, encode_command
+from deploy.local.record import existing_record
+from deploy.local.shared_settings import by_key
 from gossip.slots import slot_of
 from node.backups.local_backup import make_kept
 
@@ -53,7 +56,7 @@ CHANGING: Final = frozenset(
     {
         "up", "down", "restart", "setup", "scale", "rebalance", "drain", "remove", "enable-cluster", "delete",
         "disconnect", "backup", "backups", "restore", "follow", "recover", "config set", "config reset",
-        "namespace set", "namespace delete", "database spread", "database whole",
+        "namespace set", "namespace delete", "database spread", "database whole", "seal",
     }
 )  # fmt: skip
 HABITS: Final = ("dry-run", "ctrl-c", "other-ways")
@@ -254,6 +257,7 @@ class Operator:
             elif action.kind == "gossip-keys":
                 self._tls.write_gossip_keys(words)
             else:
+                words = [self._with_members_password(word) for word in words]
                 reply = await call(at(action.port), *words, timeout_ms=30_000)
                 if isinstance(reply, ErrorReply):
                     status, output = 1, reply.text
@@ -270,6 +274,12 @@ class Operator:
     def _password(self) -> str:
         file = self._cluster / "password"
         return file.read_text().strip() if file.exists() else ""
+
+    def _with_members_password(self, word: str) -> str:
+        """No member tells it, so it comes from where the manual says."""
+        if MEMBERS_PASSWORD not in word:
+            return word
+        return word.replace(MEMBERS_PASSWORD, by_key(existing_record(self._cluster).settings)["masterauth"])
 
     def _expanded(self, words: Sequence[str]) -> list[str]:
         self._directories += "NEW" in words

@@ -46,6 +46,7 @@ TLS_VALUES: Final = {
     "tls-replication": ("no",),
     "tls-cluster": ("no",),
 }
+MEMBERS_PASSWORD: Final = "MEMBERS-PASSWORD"  # stands for it in a Redis command
 MEMORY_FACTS: Final = ("keys", "writable")
 
 
@@ -412,7 +413,7 @@ def users(rng: Random, look: Look) -> Step:
 def rotate_password(rng: Random, look: Look) -> Step:
     """A new or first password as a script for Redis sets it, or the members' own with some left behind."""
     nodes = look.ports("primary", "replica")
-    old, own = (min(map(str, look.values(name))) for name in ("requirepass", "masterauth"))
+    old, own = min(map(str, look.values("requirepass"))), MEMBERS_PASSWORD
     if len(look.members) > 1 and rng.random() < 0.5:
         port, user = nodes[0], f"ACL SETUSER {MEMBER_USER}"
         return Step(

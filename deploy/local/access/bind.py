@@ -1,13 +1,15 @@
-"""Which machines may connect: `bind` and `protected-mode`.
+"""Which machines may connect: `bind` and `member-bind`.
 
 The launcher and its processes reach each other at 127.0.0.1.
 """
 
-import os
 import socket
 from contextlib import suppress
 
 from client.ports import LOCAL_HOST
+from deploy.local.drop_in import is_drop_in
+from deploy.local.member_states import has_remote_members
+from deploy.local.plan import MEMCACHED, ClusterPlan
 from node.config.config import Config
 
 
@@ -27,17 +29,12 @@ def _resolved(word: str) -> str:
     return word
 
 
-def is_only_local(bind: str) -> bool:
-    """Whether no other machine can connect."""
-    return all(word.removeprefix("-").startswith(("127.", "::1")) for word in with_loopback(bind).split())
+def member_bind_of(plan: ClusterPlan, config: Config) -> str:
+    """The value of `member-bind` for the processes; '' if all their ports listen at `bind`."""
+    if plan.host:  # each has an address of its own
+        return ""
+    if chosen := config.text("member-bind"):
+        return with_loopback(chosen)
 
-
-def protected_mode_of_redis() -> str:
-    """The value for a redis.conf without that line. Our image names the defaults of Redis's image."""
-    return "no" if os.environ.get("GRAPEVINE_DEFAULTS") == "redis-image" else "yes"
-
-
-def protection_for(config: Config) -> tuple[str, ...]:
-    """The settings with which a new drop-in keeps other machines out, if a Redis with its file would."""
-    is_chosen = "protected-mode" in config.given or "bind" in config.on_command_line
-    return () if config.file is None or is_chosen else (f"protected-mode={protected_mode_of_redis()}",)
+    hides_members = is_drop_in(plan.settings) or plan.engine == MEMCACHED or plan.routers > 1
+    return LOCAL_HOST if hides_members and not has_remote_members(plan) else ""

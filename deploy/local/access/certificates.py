@@ -20,9 +20,9 @@ from cryptography.x509.oid import NameOID
 
 from deploy.local.access.tls_files import member_file, tls_directory
 from deploy.local.plan import ClusterPlan
-from node.cluster.announcement import announced
+from node.cluster.announcement import announced, reachable
 from node.config.config import Config
-from node.network.listeners import addresses_to_bind
+from node.network.listeners import addresses_for_members, addresses_to_bind
 
 Signer = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey  # Helm's templates make an RSA key
 
@@ -41,8 +41,9 @@ def certify_cluster(plan: ClusterPlan, config: Config) -> None:
     if is_foreign(tls_directory(plan.directory) / "node.crt"):
         make_authority(plan.directory)
         return
-    names = [*plan.certified_hosts, announced(config, "node").host, *addresses_to_bind(config)]
-    names.append(config.text("cluster-announce-hostname"))
+    bound = addresses_to_bind(config)
+    names = [*plan.certified_hosts, announced(config, "node").host, reachable(bound), *bound]
+    names += [*addresses_for_members(config), config.text("cluster-announce-hostname")]
     make_certificates(plan.directory, (each for each in names if each not in ("", "0.0.0.0", "::")))
 
 

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.login import MEMBER_USER
-from deploy.local.access.bind import protected_mode_of_redis
 from deploy.local.access.users import keeps_out
 from deploy.local.drop_in import PRESET
 from deploy.local.owner.hiding import RUNNING, Stored, hiding_changes
@@ -83,7 +82,7 @@ def follow_edits(
 
     edited = (deleted | changed) - held.keys()
     kept = [each for each in settings if key_of(each) not in edited]
-    defaults = [f"{key}={value}" for key, value in _defaults().items() if key in edited & deleted]
+    defaults = [f"{key}={value}" for key, value in PRESET.items() if key in edited & deleted]
     return Edited((*kept, *defaults, *(each for each in lines if key_of(each) in edited)), held)
 
 
@@ -118,14 +117,10 @@ def _drops_password(
     return _guards(before, key) and not _guards(after, key)
 
 
-def _defaults() -> dict[str, str]:
-    return PRESET | {"protected-mode": protected_mode_of_redis()}
-
-
 def default_of(key: str) -> str:
     """A drop-in's value without a line."""
     parameter = BY_ANY_NAME.get(key)
-    return _defaults().get(key, "" if parameter is None else parameter.kind.show(parameter.default))
+    return PRESET.get(key, "" if parameter is None else parameter.kind.show(parameter.default))
 
 
 def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[str]:

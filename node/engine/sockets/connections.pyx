@@ -82,8 +82,9 @@ cdef enum:
 LOCAL = ("127.", "[::1]", "unixsocket", "/")
 cdef tuple local_prefixes = LOCAL
 DENIED = (
-    b"-DENIED This node asks for no password and serves clients of its own machine only: it runs in protected mode, or has not"
-    b" reached its cluster yet to learn the users. To leave protected mode, set a password (requirepass) or protected-mode no.\r\n"
+    b"-DENIED This server asks for no password and serves its own machine only: it runs in protected mode, or has not reached its"
+    b" cluster yet to learn the users. On its machine, set a password (requirepass, or grapevine up --auth). If a firewall keeps"
+    b" strangers out, you can instead start it with --set protected-mode=no, or send CONFIG SET protected-mode no.\r\n"
 )
 NOT_ALLOWED = b"-DENIED Your address is in none of the networks of client-allow\r\n"
 FULL = b"-ERR max number of clients reached\r\n"

@@ -163,6 +163,7 @@ async def test_protected_mode_goes_by_the_default_user_whatever_our_login(nurser
     monkeypatch.setattr(parameter_checks, "_own_host", AsyncMock(return_value="10.0.0.9"))
     _, address = await start_node(nursery, tmp_path)
     await call(address, "ACL", "SETUSER", MEMBER_USER, "on", ">m", "+@all")
+    await call(address, "CONFIG", "SET", "protected-mode", "no")
 
     with acting_as(Login(MEMBER_USER, "m")):
         for rules, locks_out in (("on", True), ("-@all", True), ("off", False), ("on >a", False)):

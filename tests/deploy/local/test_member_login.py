@@ -48,13 +48,13 @@ def test_a_typed_masteruser_wins(tmp_path, typed):
     assert with_member_login(plan_of(tmp_path, typed), (), is_new=True) == (typed, "")
 
 
-def test_a_managing_program_keeps_its_login_and_its_bus(tmp_path):
+def test_a_managing_program_keeps_its_login_and_gets_a_bus_key(tmp_path):
     own_config(tmp_path).write_text("masteruser mine\nmasterauth x\nrequirepass y\n")
     plan = plan_of(tmp_path, ())
     assert with_member_login(plan, (), is_new=True) == ((), "")
 
     make_bus_key(plan, shared_config(tmp_path), None)
-    assert not bus_key_file(tmp_path).exists()
+    assert bus_key_file(tmp_path).exists()
 
 
 @pytest.mark.parametrize(
@@ -79,18 +79,9 @@ def test_only_members_with_the_clients_login_depend_on_default():
 
 @pytest.mark.parametrize(
     ("settings", "has_key"),
-    [
-        ((), False),
-        (("protected-mode=yes",), False),
-        (("protected-mode=yes", "bind=0.0.0.0"), True),
-        (("requirepass=x",), True),
-        (("user=app on",), True),
-        (("aclfile=/users.acl",), True),
-        (("client-allow=10.0.0.0/8",), True),
-        (("requirepass=x", "gossip-key-file="), False),
-    ],
+    [((), True), (("requirepass=x",), True), (("requirepass=x", "gossip-key-file="), False)],
 )
-def test_a_cluster_that_keeps_clients_out_gets_a_bus_key(tmp_path, settings, has_key):
+def test_every_cluster_gets_a_bus_key_unless_its_owner_chooses(tmp_path, settings, has_key):
     settings = (*settings, *OWN)
     make_bus_key(plan_of(tmp_path, settings), shared_config(tmp_path, settings), None)
     assert bus_key_file(tmp_path).exists() == has_key

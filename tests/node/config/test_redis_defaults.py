@@ -43,7 +43,7 @@ def test_every_default_that_differs_is_listed() -> None:
     ("text", "named"),
     [
         ("", "save maxmemory-policy bind"),
-        ("bind 0.0.0.0\nappendonly yes", "maxmemory-policy protected-mode"),
+        ("bind 0.0.0.0\nappendonly yes", "maxmemory-policy"),
         ('bind *\nrequirepass x\nsave ""', "maxmemory-policy"),
         ("bind 127.0.0.1 -::1\nmaxmemory-policy allkeys-lru", "save"),
     ],
