@@ -26,6 +26,7 @@ from chaos.scenarios.watch import Timeouts, members, wait_whole
 from client.inspection.cluster_view import ClusterView
 from client.ports import free_ports
 from client.topology import Address
+from deploy.local.access.bus_key import bus_key_file
 from deploy.local.plan import proxy_port_in
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
@@ -55,6 +56,11 @@ def _command(*words: str) -> list[str]:
     if is_member or (is_cluster and not _has_record(words)):
         words = (words[0], *timings.options(), *words[1:])
     return [sys.executable, "-m", "deploy.cli", *words]
+
+
+def bus_key_of(directory: Path) -> str:
+    """The option for a member that joins the cluster in this directory by hand."""
+    return f"--set=gossip-key-file={bus_key_file(directory)}"
 
 
 def _has_record(words: tuple[str, ...]) -> bool:

@@ -11,7 +11,7 @@ from client.ports import free_ports
 from node.commands import all_commands
 from router.sentinel import OWN_CONNECTION
 from tests.cluster.group import Group, running_group
-from tests.cluster.local import process, raw
+from tests.cluster.local import bus_key_of, process, raw
 from tests.support.live_files import read_files
 from tests.support.oracle import Wire
 from tests.support.waiting import wait_until
@@ -50,7 +50,7 @@ def group(tmp_path_factory, absent):
     settings = ("masteruser=default", f"masterauth={PASSWORD}", "appendonly=yes")
     words = ["--router-mode", "proxy", *(word for each in settings for word in ("--set", each))]
     with running_group(tmp_path_factory.mktemp("group"), *words, replicas=1) as group:
-        join = ("--join", f"127.0.0.1:{group.nodes[0]}")
+        join = ("--join", f"127.0.0.1:{group.nodes[0]}", bus_key_of(group.directory))
         with member("node", *absent, *join), first_connection(absent[0]) as wire:
             wait_until(lambda: b"slots_assigned:16384" in wire.call(b"CLUSTER", b"INFO"))
         users = ("ACL SETUSER few on >few +ping +subscribe &news", f"ACL SETUSER default >{PASSWORD}")

@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from client.ports import free_port
-from tests.cluster.local import process, running_cluster
+from tests.cluster.local import bus_key_of, process, running_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
@@ -27,7 +27,7 @@ def test_a_setting_changes_before_gossip_knows_that_the_host_is_off(tmp_path, co
     with running_cluster(tmp_path / "cluster", shards=1, secured=False, settings=(PROXY,)) as cluster:
         port = free_port()
         words = f"router --port {port} --join 127.0.0.1:{cluster.port} --dir {tmp_path}".split()
-        settings = ("--set=router-votes=no", f"--set={PROXY}")
+        settings = ("--set=router-votes=no", f"--set={PROXY}", bus_key_of(cluster.directory))
 
         with (
             process(*words, *settings, log=tmp_path / "log") as router,

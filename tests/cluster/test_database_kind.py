@@ -23,7 +23,7 @@ from node.engine.data.database_layout import Place
 from node.engine.structures.whole_databases import home_of
 from tests.cluster.access import logged_in, open_socket
 from tests.cluster.asking import ask, last, plain, until
-from tests.cluster.local import grapevine, kill_leftovers, process, running_cluster, up
+from tests.cluster.local import bus_key_of, grapevine, kill_leftovers, process, running_cluster, up
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -427,7 +427,12 @@ def test_two_routers_and_a_cluster_without_the_setting(tmp_path):
         words = (
             f"router --port {port} --join 127.0.0.1:{cluster.port} --dir {tmp_path} --set router-mode=proxy"
         )
-        with process(*words.split(), "--set", "spread-databases-limit=16", log=tmp_path / "log"):
+        with process(
+            *words.split(),
+            "--set=spread-databases-limit=16",
+            bus_key_of(cluster.directory),
+            log=tmp_path / "log",
+        ):
             until(port, "SET a 0|SELECT 1|SET a 1", ["OK"] * 3)
             with counting(cluster, 0, port), counting(cluster, 1, port):
                 for kind, number in (("whole", 0), ("spread", 1), ("spread", 0), ("whole", 1)):

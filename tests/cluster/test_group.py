@@ -19,7 +19,7 @@ from bench.harness.writer import Writer
 from client.ports import free_ports
 from deploy.local.processes import send_signal
 from tests.cluster.group import Group, running_group
-from tests.cluster.local import grapevine, process
+from tests.cluster.local import bus_key_of, grapevine, process
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -263,6 +263,7 @@ def grow(group: Group) -> None:
     """Another node becomes the second shard, with an empty slot of the first."""
     port = free_ports(1).start
     words = ("node", "--cluster", "--port", str(port), "--join", f"127.0.0.1:{group.nodes[0]}")
+    words += (bus_key_of(group.directory),)
     more = process(*words, "--dir", str(group.directory / "more"), log=group.directory / "more.log")
     with more, group.client(port) as client, group.client(group.router) as router:
         wait_until(lambda: answers(client), "the new node answers")

@@ -10,7 +10,7 @@ from tests.cluster.access import connect
 from tests.cluster.asking import until
 from tests.cluster.group import running_group
 from tests.cluster.line_client import Connection
-from tests.cluster.local import process
+from tests.cluster.local import bus_key_of, process
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -41,7 +41,7 @@ def test_a_groups_replica_serves_the_reader_port_and_announced_hot_keys(tmp_path
         proxy, reader = free_ports(2)
         words = ["--port", str(proxy), "--dir", str(directory), "--join", f"127.0.0.1:{group.router}"]
         words += ["--set", "router-mode=proxy", "--set", f"router-reader-port={reader}", *HOT_KEYS]
-        with process("router", *words, log=directory / "log"):
+        with process("router", *words, bus_key_of(group.directory), log=directory / "log"):
             until(proxy, "SET key 1", ["OK"])
             (replica,) = wait_until(lambda: [at for at in group.nodes if group.info(at)["role"] == "slave"])
             with group.client(replica) as node:

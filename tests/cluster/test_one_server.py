@@ -23,7 +23,7 @@ from chaos.hosts import HUB, host, inside, ip, name
 from deploy.local.processes import command_line, is_alive, send_signal
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
-from tests.cluster.local import grapevine, launched
+from tests.cluster.local import bus_key_of, grapevine, launched
 from tests.cluster.namespaces import machines
 from tests.support.container import real_container
 from tests.support.import_graph import ROOT
@@ -198,6 +198,7 @@ def test_a_node_on_another_machine_becomes_a_replica(tmp_path, joins):
         str(tmp_path / "other"),
     ]
     words += ["--join", f"{host(HERE)}:{NODE}"] * joins
+    words += [bus_key_of(tmp_path / "cluster"), "--set=protected-mode=no"]
     there = ("-h", host(OTHER), "-p", NODE)
     with ExitStack() as stack:
         stack.enter_context(launched(tmp_path / "cluster", "--shards", "1", "--set", "bind=0.0.0.0"))

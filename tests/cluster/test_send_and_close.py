@@ -22,7 +22,7 @@ from tests.cluster import access, shard_events
 from tests.cluster.asking import until
 from tests.cluster.group import Group, running_group
 from tests.cluster.line_client import Connection
-from tests.cluster.local import LocalCluster, process, raw, running_cluster
+from tests.cluster.local import LocalCluster, bus_key_of, process, raw, running_cluster
 from tests.support.long_commands import LONG, PATTERN, running
 from tests.support.waiting import wait_until
 
@@ -43,7 +43,7 @@ def router_ports(tmp_path_factory: pytest.TempPathFactory, group: Group) -> Iter
     directory, (proxy, memcached) = tmp_path_factory.mktemp("router"), free_ports(2)
     words = ["--port", str(proxy), "--dir", str(directory), "--join", f"127.0.0.1:{group.router}"]
     words += ["--set", "router-mode=proxy", "--set", f"memcached-port={memcached}"]
-    with process("router", *words, log=directory / "log"):
+    with process("router", *words, bus_key_of(group.directory), log=directory / "log"):
         until(proxy, "SET ready 1", ["OK"])
         yield {"proxy": proxy, "memcached": memcached}
 

@@ -15,7 +15,7 @@ from node.config.cluster_parameters import VALUE_BYTES_MAX, why_not_shared
 from node.config.parameter_kinds import BadValue, Choice, Parameter, YesNo
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from tests.cluster.access import connect
-from tests.cluster.local import LocalCluster, grapevine, process, running_cluster, up
+from tests.cluster.local import LocalCluster, bus_key_of, grapevine, process, running_cluster, up
 from tests.support.live_files import read_files
 from tests.support.waiting import wait_until
 
@@ -224,6 +224,7 @@ def test_a_later_member_has_the_settings_at_its_first_reply_and_status_names_a_d
                 str(tmp_path / kind),
                 "--join",
                 f"127.0.0.1:{cluster.port}",
+                bus_key_of(cluster.directory),
             )
             (tmp_path / kind).mkdir()
             with process(*words, *["--cluster"] * (kind == "node"), log=tmp_path / "log") as late:

@@ -19,7 +19,7 @@ from client.topology import parse_address
 from node.engine.data.flushing import FEW_KEYS
 from tests.cluster.access import PASSWORD, client_options, open_socket
 from tests.cluster.asking import ask, last, until
-from tests.cluster.local import grapevine, process, running_cluster
+from tests.cluster.local import bus_key_of, grapevine, process, running_cluster
 from tests.support.oracle import NodeServer, Wire
 from tests.support.waiting import wait_until
 
@@ -186,7 +186,7 @@ def test_without_the_setting_each_router_keeps_its_own_layout(tmp_path):
     ) as made:
         words = [f"--set={each}" for each in (*settings, "router-prefix-databases=yes", "router-database=1")]
         where = (f"--port={port}", f"--dir={tmp_path}", "--join", f"127.0.0.1:{made.port}")
-        with process("router", *where, *words, log=tmp_path / "log"):
+        with process("router", *where, *words, bus_key_of(made.directory), log=tmp_path / "log"):
             until(port, "SET job 1", ["OK"])
             script = "EVAL redis.call('select',0)return(redis.call('get',KEYS[1])) 1 job"
             assert ask(port, f"{script}|COPY job other DB 0|GET other") == ["1", 1, "1"]

@@ -30,7 +30,7 @@ from gossip.slots import slot_of
 from node.engine.requests.reply import POLL_NAME
 from node.engine.structures.whole_databases import home_of
 from tests.cluster.group import running_group
-from tests.cluster.local import HERE, LocalCluster, running_cluster
+from tests.cluster.local import HERE, LocalCluster, bus_key_of, running_cluster
 from tests.cluster.proxy_differential import families, logins, table
 from tests.cluster.proxy_differential.audience import MARK, Audience
 from tests.cluster.proxy_differential.caches import Caches
@@ -582,7 +582,7 @@ def arena(directory: Path, *, memcached: bool = True, routers: int = 1) -> Itera
         cluster = stack.enter_context(running_cluster(directory / "cluster", **shape))
         wires = stack.enter_context(closing(Wires(cluster.ports)))
         port, memcached_port, reader_port = free_ports(3)
-        words = [f"--port={port}", f"--join=127.0.0.1:{cluster.port}"]
+        words = [f"--port={port}", f"--join=127.0.0.1:{cluster.port}", bus_key_of(cluster.directory)]
         settings = (
             "router-mode=proxy",
             f"router-reader-port={reader_port}",
