@@ -64,14 +64,15 @@ def group(tmp_path_factory, absent):
 def test_a_member_serves_nobody_before_it_knows_the_users(group: Group, absent, tmp_path: Path, who) -> None:
     port, home = absent if who == "absent" else (free_ports(1).start, tmp_path)
     join = () if who == "absent" else ("--join", f"127.0.0.1:{group.nodes[0]}")
-    with member("router" if who == "router" else "node", port, home, *join), first_connection(port) as wire:
+    kind = "router" if who == "router" else "node"
+    with member(kind, port, home, *join, bus_key_of(group.directory)), first_connection(port) as wire:
         assert wire.call(b"CONFIG", b"GET", b"masterauth").startswith(b"-NOAUTH")
         assert wire.call(b"AUTH", PASSWORD.encode()) == b"+OK\r\n"
 
 
 def test_a_connection_from_before_cluster_meet_loses_its_rights(group: Group, tmp_path: Path) -> None:
     port = free_ports(1).start
-    with member("node", port, tmp_path), first_connection(port) as wire:
+    with member("node", port, tmp_path, bus_key_of(group.directory)), first_connection(port) as wire:
         assert wire.call(b"PING") == b"+PONG\r\n"
         assert raw(group.router, LOGIN, f"CLUSTER MEET 127.0.0.1 {port}") == ["+OK", "+OK"]
         assert wire.ended()
@@ -147,7 +148,7 @@ def test_idle_connections_keep_neither_probes_nor_clients_out(group: Group, tmp_
     port, primary, pages = free_ports(3)
     file = tmp_path / "router.conf"
     file.write_text(f"maxclients 4\nmasterauth {PASSWORD}\nrouter-primary-port {primary}\nhttp-port {pages}")
-    words = ("--join", f"127.0.0.1:{group.nodes[0]}", "--config", str(file))
+    words = ("--join", f"127.0.0.1:{group.nodes[0]}", "--config", str(file), bus_key_of(group.directory))
     with member("router", port, tmp_path, *words), ExitStack() as stack:
         idle = [stack.enter_context(first_connection(pages)) for _ in range(40)]
         with urlopen(f"http://127.0.0.1:{pages}/healthz", timeout=30) as page:

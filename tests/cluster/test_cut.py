@@ -54,6 +54,7 @@ def test_a_primary_that_reaches_its_replica_but_no_voters_is_replaced(tmp_path: 
             home = tmp_path / str(number)
             home.mkdir()
             words = ["node", "--cluster", "--bind", host(number), "--port", str(PORT), "--dir", str(home)]
+            words += ["--set=protected-mode=no"]
             words += [] if number == PRIMARY else join
             words += ["--replica-of", join[1]] if number == REPLICA else []
             with inside(number):

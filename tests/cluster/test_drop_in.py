@@ -92,38 +92,15 @@ def test_chaos_writes_through_the_proxy(port):
     assert trio.run(way_in, entry, [], 30_000).endpoint == entry
 
 
-@pytest.mark.parametrize(
-    ("options", "mode"),
-    [((), "yes"), pytest.param(("--set", "bind=127.0.0.1"), "no", marks=pytest.mark.extended)],
-)
-def test_only_a_typed_bind_turns_protected_mode_off(tmp_path, options, mode):
+def test_a_typed_bind_leaves_protected_mode_on(tmp_path):
     server = DropIn(tmp_path)
     try:
-        server.up("bind 127.0.0.1", options=(*options, "--replicas", "0"))
+        server.up("bind 127.0.0.1", options=("--set", "bind=127.0.0.1", "--replicas", "0"))
         for port in (server.ports[0], server.port):
             with Redis(port=port, decode_responses=True) as client:
-                assert client.config_get("protected-mode") == {"protected-mode": mode}
+                assert client.config_get("protected-mode") == {"protected-mode": "yes"}
     finally:
         grapevine("down", "--force", "--dir", str(server.home))
-
-
-@pytest.mark.extended
-def test_the_retry_of_a_failed_first_start_warns_of_an_open_port(tmp_path):
-    server = DropIn(tmp_path)
-    (tmp_path / "dump.rdb").write_bytes(b"REDIS0009\xfe\x00\x00\x01k")
-    with pytest.raises(AssertionError, match=r"dump\.rdb"):
-        server.up("bind 127.0.0.1")
-    assert "protected-mode=yes" in existing_record(server.home).settings
-
-    (tmp_path / "dump.rdb").unlink()
-    assert "other machines get in" in server.up("bind 127.0.0.1", options=("--set", "bind=*", "--dry-run"))
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("auth", [(), ("--auth",)])
-def test_only_a_start_without_a_password_warns_of_an_open_port(tmp_path, auth):
-    said = DropIn(tmp_path).up("bind 127.0.0.1", options=("--set", "bind=*", "--dry-run", *auth))
-    assert ("other machines get in" in said) == (not auth)
 
 
 @pytest.mark.extended

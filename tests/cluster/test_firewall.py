@@ -60,6 +60,7 @@ class Shard:
             home = directory / str(number)
             home.mkdir()
             words = ["node", "--cluster", "--bind", address, "--port", str(port), "--dir", str(home)]
+            words += ["--set=protected-mode=no"]
             words += ["--join", seed, "--replica-of", seed] if number else []
             words += ["--set", f"cluster-announce-ip={proxy}"] if proxy and not number else []
             with inside(namespace):

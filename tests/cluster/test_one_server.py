@@ -35,6 +35,7 @@ pytestmark = pytest.mark.slow
 HERE, OTHER = 1, 2
 PROXY, ROUTER, NODE = 6378, 6379, 7000
 SMALL = ("--shards", "1", "--replicas", "0")
+OPEN = ("--set=bind=0.0.0.0", "--set=protected-mode=no")
 
 
 @pytest.fixture(autouse=True)
@@ -153,7 +154,7 @@ def change_address(new):
 @pytest.mark.extended
 def test_a_change_of_address_disturbs_no_client_and_remote_ones_get_the_new_one(tmp_path):
     new = host(9)
-    with launched(tmp_path, "--shards", "1", "--set", "bind=0.0.0.0"), client() as cache:
+    with launched(tmp_path, "--shards", "1", *OPEN), client() as cache:
         cache.set("a", 1)
         change_address(new)
         assert (cache.incr("a"), cache.wait(1, 0)) == (2, 1)
@@ -174,7 +175,7 @@ def test_a_change_of_address_disturbs_no_client_and_remote_ones_get_the_new_one(
 
 @pytest.mark.long
 def test_a_group_with_tls_restarts_after_a_change_of_address(tmp_path):
-    with launched(tmp_path, "--cluster-mode", "disabled", "--tls", "--set", "bind=0.0.0.0"):
+    with launched(tmp_path, "--cluster-mode", "disabled", "--tls", *OPEN):
         tls = ("--tls", "--cacert", tmp_path / "tls/ca.crt")
         cli(*tls, "SET", "a", 1)
         change_address(host(9))
@@ -201,7 +202,7 @@ def test_a_node_on_another_machine_becomes_a_replica(tmp_path, joins):
     words += [bus_key_of(tmp_path / "cluster"), "--set=protected-mode=no"]
     there = ("-h", host(OTHER), "-p", NODE)
     with ExitStack() as stack:
-        stack.enter_context(launched(tmp_path / "cluster", "--shards", "1", "--set", "bind=0.0.0.0"))
+        stack.enter_context(launched(tmp_path / "cluster", "--shards", "1", *OPEN))
         cli("-p", PROXY, "SET", "a", 1)
         with inside(OTHER):
             other = stack.enter_context(
@@ -241,7 +242,9 @@ def test_it_answers_where_a_redis_with_that_bind_does(tmp_path, bind):
         "Redis", [program(), "./redis.conf"], tmp_path / "log", cwd=tmp_path
     ) as peer:
         peer.wait_ready(lambda: "Ready to accept" in peer.log.read_text())
-        with launched(tmp_path / "cluster", "--fork", *SMALL, "--set", f"bind={bind}"):
+        with launched(
+            tmp_path / "cluster", "--fork", *SMALL, "--set", f"bind={bind}", "--set=protected-mode=no"
+        ):
             assert answering(PROXY) == answering(ROUTER) == answering(9000) != []
 
 

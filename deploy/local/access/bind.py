@@ -37,4 +37,6 @@ def member_bind_of(plan: ClusterPlan, config: Config) -> str:
         return with_loopback(chosen)
 
     hides_members = is_drop_in(plan.settings) or plan.engine == MEMCACHED or plan.routers > 1
-    return LOCAL_HOST if hides_members and not has_remote_members(plan) else ""
+    if not hides_members or config.text("cluster-announce-ip"):  # they call each other at that address
+        return ""
+    return "" if has_remote_members(plan) else LOCAL_HOST
