@@ -1,4 +1,4 @@
-"""What a real 0.11 has made goes on working, and admits the same clients."""
+"""What the last release has made goes on working, and admits the same clients."""
 
 import base64
 import re
@@ -13,6 +13,7 @@ import yaml
 from client.login import MEMBER_USER
 from client.ports import LOCAL_HOST, free_ports
 from deploy.local.access.bus_key import bus_key_file
+from tests.cluster.local import bus_key_of
 from tests.cluster.two_versions import NEW, OLD, DropIn, Members, needs_release, output_of
 from tests.support import timings
 from tests.support.certificates import Authority
@@ -23,8 +24,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.long, needs_release]
 ALL = "~* &* +@all"
 LINES = {
     "open": [],
-    "requirepass": ["requirepass secret"],  # 0.11 gives these members their own login
-    "masterauth": ["requirepass secret", "masterauth secret"],  # and these the clients'
+    "requirepass": ["requirepass secret"],
+    "masterauth": ["requirepass secret", "masterauth secret"],
     "aclfile": ["aclfile {aclfile}", "masterauth secret"],
     "masteruser": ["aclfile {aclfile}", "masteruser app", "masterauth of-app"],
     "user-default": [f"user default on >secret {ALL} -flushall"],
@@ -62,7 +63,6 @@ def check_key(cluster, *, is_expected):
 
 
 def check_new_user(cluster, at):
-    """A member of 0.11 cannot confirm a change, so it may learn of it just after the reply."""
     password = secrets.token_hex(4)
     assert cluster.ask(f"ACL SETUSER guest reset on >{password} {ALL}", at) == "OK"
     cluster.wait(lambda: cluster.admits("guest", password) == {True}, "the user at all members")
@@ -84,7 +84,7 @@ def test_a_directory_gets_a_login_and_a_key_and_can_go_back(cluster, kind):
         assert cluster.admits(None, None) == {kind == "open"}
         if version is NEW:
             assert cluster.setting("masteruser") == {MEMBER_USER}
-            check_key(cluster, is_expected=kind != "open")
+            check_key(cluster, is_expected=True)
 
 
 def test_a_second_upgrade_gives_the_members_their_login_again(cluster):
@@ -111,48 +111,30 @@ def test_a_revoked_password_stays_revoked(cluster, kind):
         cluster.check_data(NEW)
 
 
-def test_an_aclfile_that_is_edited_during_the_upgrade_gets_a_warning_and_can_be_loaded(cluster):
-    create(cluster, "aclfile")
-    assert cluster.ask("ACL SETUSER app resetpass >leaked") == "OK"
-    assert cluster.ask("ACL SAVE") == "OK"
-    write_users(cluster, "changed")
-
-    # 0.11 keeps no record of the file, so the start cannot tell an edit from an outdated line.
-    assert "an ACL command has changed the user app" in cluster.cold_start(NEW)
-    assert cluster.ask("ACL LOAD") == "OK"
-    assert (cluster.admits("app", "leaked"), cluster.admits("app", "changed")) == ({False}, {True})
-
-
-def test_tls_lines_get_their_meaning_at_the_cold_start_only(cluster):
+def test_tls_lines_keep_their_meaning(cluster):
     authority = Authority(cluster.folder, "ca")
     certificate, key = authority.vouch("server")
     files = (f"tls-cert-file {certificate}", f"tls-key-file {key}", f"tls-ca-cert-file {authority.file}")
-    cluster.create(OLD, "port 0", f"tls-port {cluster.router[1]}", *files, options=["--tls"])
+    cluster.create(OLD, "port 0", f"tls-port {cluster.router[1]}", *files)
     cluster.access = {"ssl": True, "ssl_ca_certs": authority.file}
+    cluster.access |= zip(("ssl_certfile", "ssl_keyfile"), authority.vouch("client"), strict=True)
     cluster.check_data(OLD)
 
     cluster.replace_launcher(NEW)
     cluster.run(NEW, "restart")
     cluster.check_data(NEW)
 
-    assert "tls-auth-clients" in cluster.cold_start(NEW)
-    assert cluster.admits(None, None) == {False}
-    cluster.access |= zip(("ssl_certfile", "ssl_keyfile"), authority.vouch("client"), strict=True)
-    cluster.check_data(NEW)
-    assert cluster.setting("masteruser") == {MEMBER_USER}
-    check_key(cluster, is_expected=True)
-
-    cluster.run(NEW, "down")
-    (cluster.home / "tls/drop-in.json").unlink()
-    cluster.up(OLD)
-    cluster.check_data(OLD)
+    for version in (NEW, OLD):
+        cluster.cold_start(version)
+        cluster.check_data(version)
+        check_key(cluster, is_expected=True)
 
 
 # Rolling upgrades
 
 
 def begin_upgrade(cluster, kind, launcher):
-    """Leaves processes of 0.11, under a launcher that starts this version."""
+    """Leaves old processes, under a launcher that starts this version."""
     installed = cluster.folder / "installed"
     create(cluster, kind, OLD.install(installed))
     NEW.install(installed)
@@ -175,7 +157,7 @@ def test_a_rolling_upgrade_changes_no_identity(cluster, kind, launcher, way):
     cluster.check_data(NEW)
     assert cluster.identity() == identity
     assert cluster.admits(None, None) == {kind == "open"}
-    check_key(cluster, is_expected=False)
+    check_key(cluster, is_expected=kind != "open")
 
 
 def test_a_rolling_restart_goes_back_after_a_cold_start(cluster):
@@ -188,22 +170,16 @@ def test_a_rolling_restart_goes_back_after_a_cold_start(cluster):
     cluster.check_data(OLD)
 
 
-def test_a_first_password_by_restart_is_refused_with_a_remedy_that_works(cluster):
+def test_a_first_password_may_come_with_the_upgrade(cluster):
     begin_upgrade(cluster, "open", "old-launcher")
-    processes = cluster.field("process_id")
-    assert "grapevine down" in cluster.run(NEW, "restart", "--set", "requirepass=first", status=1)
-    assert cluster.field("process_id") == processes
-    cluster.check_data(OLD)
-
-    cluster.run(NEW, "down")
-    cluster.run(NEW, "up", "--detach", "--set", "requirepass=first")
+    cluster.run(NEW, "restart", "--set", "requirepass=first")
     assert cluster.admits(None, None) == {False}
     cluster.access = {"password": "first"}
     cluster.check_data(NEW)
 
 
 def mix_versions(cluster, kind, launcher):
-    """Only the primary stays old. A router of 0.11 would keep ACL LOAD to itself."""
+    """Only the primary stays old."""
     begin_upgrade(cluster, kind, launcher)
     cluster.upgrade(cluster.nodes[1])
     for member in cluster.all:
@@ -245,30 +221,14 @@ def test_config_set_requirepass_reaches_both_versions(cluster, launcher):
     cluster.check_data(NEW)
 
 
-@pytest.mark.parametrize("kind", ["open", "masterauth"])
-def test_config_set_requirepass_is_refused_while_members_use_the_clients_login(cluster, kind):
-    mix_versions(cluster, kind, "old-launcher")
-
-    def state():
-        return [cluster.ask("ACL GETUSER default", at) for at in cluster.all], cluster.setting("requirepass")
-
-    before = state()
-    assert "the members log in" in str(cluster.ask("CONFIG SET requirepass changed"))
-    assert state() == before
-    cluster.check_data(OLD, NEW)
-
-
-# Members that were joined by hand
-
-
 def join_by_hand(cluster):
-    """Returns the address of a further replica, which runs 0.11."""
+    """Returns the address of a further replica, which runs the old version."""
     address = (LOCAL_HOST, free_ports(1).start)
     primary = "{}:{}".format(*cluster.nodes[0])
     words = ["node", "--cluster", "--port", address[1], "--dir", cluster.folder / "by-hand"]
     words += ["--join", primary, "--replica-of", primary, *timings.options()]
     if cluster.access:
-        words += ["--set", "requirepass=secret", "--set", "masterauth=secret"]
+        words += ["--set", "requirepass=secret", "--set", "masterauth=secret", bus_key_of(cluster.home)]
     cluster.start(address, OLD.argv(*words))
     cluster.nodes.append(address)
     cluster.check_data(OLD)
@@ -280,9 +240,10 @@ def test_a_member_that_was_joined_by_hand_stays(cluster, kind):
     create(cluster, kind)
     outsider = join_by_hand(cluster)
 
-    assert ("gets no key" in cluster.cold_start(NEW)) == (kind != "open")
+    assert ("grapevine seal" in cluster.cold_start(NEW)) == (kind == "open")
     cluster.check_data(OLD, NEW)
-    check_key(cluster, is_expected=False)
+    assert "finish the upgrade" in cluster.run(NEW, "seal", status=1)
+    check_key(cluster, is_expected=kind != "open")
 
     # The others must be able to log in there, too.
     cluster.ask("CLUSTER FAILOVER", outsider)

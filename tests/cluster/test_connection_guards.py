@@ -136,7 +136,7 @@ def network():
 def open_site(directory, *lines, ports=PORTS):
     """A site that asks for no password, and that the other machines reach."""
     # Protected mode also refuses members, unless they come by the loopback.
-    lines = (f"bind 127.0.0.1 {host(HERE)}", "cluster-announce-ip 127.0.0.1", *lines)
+    lines = (f"bind 127.0.0.1 {host(HERE)}", "cluster-announce-ip 127.0.0.1", "protected-mode no", *lines)
     with inside(HERE), running_site(directory, *lines, ports=ports) as site:
         for holder in ("alone", "member"):
             assert site.ask(holder, [b"SET", KEY.encode(), VALUE]) == b"+OK\r\n"

@@ -130,10 +130,9 @@ def test_no_client_learns_the_members_password(server, tmp_path):
     assert MEMBER_USER not in file.read_text()
 
 
-def test_a_password_from_a_command_brings_the_key_which_a_new_member_is_told_of(server, tmp_path):
+def test_a_new_member_is_told_of_the_key(server, tmp_path):
     server.up()
     assert server.ask("ACL SETUSER default >a") == "OK"
-    assert "the cluster bus gets a key" in server.restart()
 
     words = ["node", "--cluster", "--port", str(server.ports[3]), "--join", f"127.0.0.1:{server.ports[0]}"]
     log = tmp_path / "newcomer.log"

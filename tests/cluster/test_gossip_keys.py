@@ -111,7 +111,9 @@ def test_hangup_ends_nobody_and_a_key_file_that_was_set_outlives_restarts(tmp_pa
     def sealed() -> bool:
         return all(cluster_info(port)["grapevine_gossip_sealed"] == 1 for port in ports)
 
-    with running_cluster(tmp_path / "cluster", shards=1, secured=False) as cluster:
+    with running_cluster(
+        tmp_path / "cluster", shards=1, secured=False, settings=("gossip-key-file=",)
+    ) as cluster:
         ports = [*cluster.ports, cluster.router_port]
         with cluster.client() as client:
             client.set("data", "there")

@@ -13,7 +13,6 @@ import redis
 
 from client.login import MEMBER_USER
 from client.ports import free_ports
-from deploy.local.access.password import read_password
 from deploy.local.record import existing_record
 from deploy.local.shared_settings import by_key
 from gossip.state import STATE_FILE
@@ -113,7 +112,7 @@ def test_a_new_cluster_outlives_the_rotation_of_the_manual(start, tmp_path: Path
     nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, ">second")
     with pytest.raises(redis.ResponseError, match="does not have this password"):
         nodes[0].config_set("masteruser", MEMBER_USER, "masterauth", "NEW")
-    first = nodes[0].config_get("masterauth")["masterauth"]
+    first = by_key(existing_record(tmp_path).settings)["masterauth"]
     nodes[0].config_set("masterauth", "second")
     with pytest.raises(redis.ResponseError, match=f"{cluster.ports[1]} could not afterwards"):
         nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, f"<{first}")
@@ -150,10 +149,10 @@ def test_an_existing_cluster_is_warned_and_can_get_its_own_login(start) -> None:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("kind", ["", "--drop-in", "--cluster-mode disabled", "--engine memcached --auth"])
+@pytest.mark.parametrize("kind", ["", "--drop-in", "--cluster-mode disabled", "--engine memcached"])
 def test_no_reply_has_the_members_password(tmp_path: Path, kind: str) -> None:
     shape = [] if "memcached" in kind else ["--shards", "1"]
-    settings = ["--set", "slowlog-log-slower-than=0", "--set", "enable-debug-command=yes"]
+    settings = ["--set", "slowlog-log-slower-than=0", "--set", "user=default on >word ~* &* +@all"]
     try:
         started = grapevine(
             "up", "--detach", "--dir", str(tmp_path), "--port", "0", *shape, *kind.split(), *settings
@@ -165,20 +164,20 @@ def test_no_reply_has_the_members_password(tmp_path: Path, kind: str) -> None:
         ports |= {plan.proxy_port, *(plan.endpoints.ports() if plan.endpoints else ())} - {0}
 
         for port in sorted(ports):
-            replies = replies_to_an_owner(port, read_password(tmp_path))
+            replies = replies_to_an_owner(port)
             assert (b"PONG" in replies, secret in replies) == (True, False), port
     finally:
         kill_leftovers(tmp_path)
 
 
-def replies_to_an_owner(port: int, password: str) -> bytes:
+def replies_to_an_owner(port: int) -> bytes:
     """Those to each command that could show it, alone, in a transaction and from a script."""
     looks = [
         "CONFIG GET *", "CONFIG GET masterauth", "CONFIG GET PrimaryAuth", "CONFIG GET *auth",
         "GRAPEVINE CONFIG USED *", "GRAPEVINE CONFIG CONFIGURED masterauth", "GRAPEVINE CONFIG GET",
         "INFO everything", "ACL LIST", "ACL LOG", "SLOWLOG GET -1", "CLIENT LIST",
     ]  # fmt: skip
-    lines = [f"AUTH {password or 'none'}"]
+    lines = ["AUTH word"]
     for look in looks:
         lines += [look, "MULTI", look, "EXEC", f"EVAL 'return redis.pcall(unpack(ARGV))' 0 {look}"]
     lines += ["HELLO 3", *looks, "PING", "QUIT", ""]

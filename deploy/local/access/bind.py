@@ -7,6 +7,7 @@ import socket
 from contextlib import suppress
 
 from client.ports import LOCAL_HOST
+from client.topology import is_loopback
 from deploy.local.drop_in import is_drop_in
 from deploy.local.member_states import has_remote_members
 from deploy.local.plan import MEMCACHED, ClusterPlan
@@ -37,6 +38,11 @@ def member_bind_of(plan: ClusterPlan, config: Config) -> str:
         return with_loopback(chosen)
 
     hides_members = is_drop_in(plan.settings) or plan.engine == MEMCACHED or plan.routers > 1
-    if not hides_members or config.text("cluster-announce-ip"):  # they call each other at that address
+    if not hides_members or _is_only_local(config.text("bind")):
         return ""
-    return "" if has_remote_members(plan) else LOCAL_HOST
+    are_called_from_outside = config.text("cluster-announce-ip") or has_remote_members(plan)
+    return "" if are_called_from_outside else LOCAL_HOST
+
+
+def _is_only_local(bind: str) -> bool:
+    return all(is_loopback(word.removeprefix("-")) for word in bind.split())

@@ -7,6 +7,7 @@ import pytest
 import redis
 
 from chaos.launching import ServerProcess
+from client.login import MEMBER_USER
 from client.ports import free_ports
 from deploy.local.access.certificates import make_certificates
 from tests.cluster.local import HERE
@@ -52,4 +53,5 @@ def test_replicas_sync_with_a_password_tls_and_an_aof(tmp_path):
             within_s=120,  # it includes the start of four interpreters
             describe=(tmp_path / "log").read_text,
         )
-        assert {client.config_get("masterauth")["masterauth"] for client in clients} == {"of-the-members"}
+        assert {client.config_get("masteruser")["masteruser"] for client in clients} == {MEMBER_USER}
+        assert all(client.auth("of-the-members", MEMBER_USER) for client in clients)
