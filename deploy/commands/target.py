@@ -77,7 +77,7 @@ def local_directory(options: argparse.Namespace) -> Path:
     if options.user or options.password_file or (options.url and options.url.password):
         _keep_given_login(options)
 
-    directory, named = target_of(options).directory or find_directory(options), options.cluster_directory
+    directory, named = target_of(options).directory or _find_directory(options), options.cluster_directory
     if directory is None:
         raise BadOptions(
             f"no process of grapevine up on this machine answers at {_given_address(options)} with this"
@@ -92,7 +92,7 @@ def directory_or_address(options: argparse.Namespace) -> Path | Address:
     """The target's directory. With --url, or if no local launcher supervises the cluster, its address."""
     directory = target_of(options).directory
     if directory is None:
-        directory = None if options.url else find_directory(options)
+        directory = None if options.url else _find_directory(options)
     elif options.user or options.password_file:
         _keep_given_login(options)
     if directory is not None:
@@ -182,7 +182,7 @@ def _member_to_ask(address: Address, directory: Path) -> Address:
     return found
 
 
-def find_directory(options: argparse.Namespace) -> Path | None:
+def _find_directory(options: argparse.Namespace) -> Path | None:
     """The directory of the local cluster at the given address, if there is one."""
     address = _member_to_ask(_given_address(options), options.cluster_directory or DIRECTORY)
     view = trio.run(observe_all, [address], BUSY_TIMEOUT_MS)[address]

@@ -7,6 +7,7 @@ in a second `GET k`, `SET k 1`, the read would see the write. It would not if a 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
@@ -62,14 +63,23 @@ def footprint_of(words: Words) -> Footprint:
         return Footprint(is_repeatable=False)
 
     keys = [(words[at], access.split()) for at, access in spec.keys_of(words) if access != "not_key"]
-    keeps_expiry = any(word.upper() == b"KEEPTTL" for word in words[-2:])
     return Footprint(
         spec.may_retry(words),
         reads=frozenset(key for key, access in keys if "RO" in access),
         changes=frozenset(key for key, access in keys if "RO" not in access),
-        resets=frozenset(key for key, access in keys if "OW" in access and not keeps_expiry),
+        resets=frozenset(words[1:2] if _is_sure_reset(words) else ()),
         is_global=not keys and "keyspace" in spec.categories,
     )
+
+
+def _is_sure_reset(words: Words) -> bool:
+    """Whether it is a SET that cannot fail for its options, and keeps nothing of the key."""
+    match [word.upper() for word in (words[0], *words[3:])]:
+        case [b"SET"]:
+            return True
+        case [b"SET", b"EX" | b"PX", time]:
+            return re.fullmatch(rb"[1-9][0-9]{0,11}", time) is not None
+    return False
 
 
 def _of_memcached(words: Words) -> Footprint:

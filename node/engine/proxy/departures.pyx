@@ -161,6 +161,8 @@ cdef class Departures:
         cdef int64_t now_ms = client.engine.monotonic_ms
         cdef int64_t held_ms = now_ms - min(client.waits_ms or now_ms, client.retry_ms or now_ms)
         cdef bint has_stood_still = self._has_missed_review() or now_ms - quiet_ms <= self._resumed_ms + KERNEL_TICK_MS
+        if self._reviewed_ms == 0:  # an idle router has no reviews, but it reads at once
+            has_stood_still = quiet_ms >= STANDSTILL_MS
         return held_ms >= GIVES_UP_MS or has_stood_still
 
     cdef int remove(self, Pipeline client) except -1:

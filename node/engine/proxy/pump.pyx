@@ -369,8 +369,8 @@ cdef class ProxyPump(Pump):
                 session.out_sent = session.out.used_bytes
             elif (<Client> session).is_corked and not session.closing and not session.flooded:
                 return 0
-        elif self.departures.has_other_routers and isinstance(session, Backend):
-            if (<Backend> session).is_withheld or self._withdraws_late(<Backend> session):
+        elif isinstance(session, Backend):
+            if (<Backend> session).is_withheld or (self.departures.has_other_routers and self._withdraws_late(<Backend> session)):
                 return self._withhold(<Backend> session)
         return Pump._send(self, session)
 

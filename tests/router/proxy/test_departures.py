@@ -379,13 +379,16 @@ async def test_a_stall_costs_a_tls_client_its_write_only_if_it_may_have_waited(
     cluster.router.pump.close_all()
 
 
-async def test_an_idle_router_has_not_stalled(nursery, tmp_path):
+@pytest.mark.parametrize("stall_s", [0, 2 * TIMEOUT_S])
+async def test_an_idle_router_tells_its_rest_from_a_stall(nursery, tmp_path, stall_s):
     cluster = Cluster()
     await cluster.start(nursery, tmp_path)
     cluster.router.pump.departures.has_other_routers = True
     await until(lambda: cluster.router.pump.client_count == 1)
 
     await cluster.client.stream.send_all(encoded("plain"))
+    time.sleep(stall_s)  # noqa: ASYNC251 - the router stands still
     reset(cluster.client.stream.socket)
-    await until(lambda: cluster.commands["a"] == [b"SET"])
+    await until(lambda: cluster.router.pump.client_count == 0)
+    assert cluster.commands["a"] == [b"SET"] * (not stall_s)
     cluster.router.pump.close_all()

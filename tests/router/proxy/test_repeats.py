@@ -76,6 +76,7 @@ def test_a_repeatable_command_can_run_twice(node, spec):
 
 
 LINES = (
+    *["SET a 4 EX 0", "SET a 5 KEEPTTL TAGS 1 t", "SETEX a 0 6"],
     *["SET a 1", "SET a 2 EX 50", "SET a 3 KEEPTTL", "SET b 1", "GET a", "GET b", "TTL a", "STRLEN b"] * 4,
     "GET a", "DEL a", "EXISTS a", "TTL a", "EXPIRE a 70", "EXPIRE a -1",
     "PERSIST a", "GETEX a EX 90", "MSET a 3 b 4", "MGET a b", "SETRANGE a 2 x", "SADD s 1", "SADD s 2",
@@ -158,6 +159,8 @@ def test_a_command_on_a_whole_database_is_repeatable_alone(line, repeatable):
         ("SET a 1; GET a; SET a 2; GET a", (2,), {0, 1, 2}),
         ("GET a; SET a 1; GET a; SET a 2", (), {0}),
         ("SET a 1 KEEPTTL; TTL a; SET a 2", (), {1}),
+        ("SET a 1 KEEPTTL TAGS 1 t; TTL a; SET a 2", (), {1}),
+        ("SET a 1 EX 0; GET a; SET a 2", (), {1}),
         ("MSET a 1 b 1; GET a; SET a 2; INCR b", (), {0, 1, 3}),
         ("SET b 1; SUNIONSTORE b a; INCR a", (), {0, 1, 2}),
         ("SET a 1; GET a; SET a 2", (), set()),
