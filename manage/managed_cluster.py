@@ -118,6 +118,7 @@ class ManagedCluster:
             case "failover":
                 return self._failover(asked, members)
             case "backup":
+                actions.require_all_shards(members)
                 return self._snapshot()
             case "scale":
                 return self._scale(asked)

@@ -170,14 +170,17 @@ async def _check_quota(
     quota = f"the quota of {definition.name} ({definition.maxmemory} on each shard)"
     if missing_shards(members) or not all(each.whole for each in holdings):
         known = f"at least {many(excess, 'key')}" if excess else "any keys"
-        return [Finding(f"not all keys could be counted: {known} above {quota} {effect}")]
+        return [Finding(f"not all of its memory could be counted: {known} above {quota} {effect}")]
     return [Finding(f"about {many(excess, 'key')} above {quota} {effect}")] if excess else []
 
 
 async def _count(
     view: NodeView, definition: Definition, definitions: Sequence[Definition], found: _Holding
 ) -> None:
-    """Adds up the keys that would belong to a namespace. A refusal or a failure leaves `found` not whole."""
+    """Adds up the keys that would belong to a namespace.
+
+    A refusal or a failure leaves `found` not whole. So do search indexes, of which a key's size has no share.
+    """
     database, (prefix, *others) = definition.database, _prefixes(definition)
     glob = b"*" if others else re.sub(rb"[*?[\\]", rb"\\\g<0>", prefix) + b"*"
     owner = _owners(definitions, database)
@@ -188,8 +191,8 @@ async def _count(
             if isinstance(entered, ErrorReply):
                 return
 
-            cursor = b"0"
-            while not found.whole:
+            cursor, has_ended = b"0", False
+            while not has_ended:
                 reply = await node.request("SCAN", cursor, "MATCH", glob, "COUNT", STEP_KEYS)
                 if isinstance(reply, ErrorReply):
                     return
@@ -201,7 +204,9 @@ async def _count(
                 found.keys, found.bytes = found.keys + len(sizes), found.bytes + sum(sizes)
                 if any(isinstance(each, ErrorReply) for each in replies):
                     return
-                found.whole = cursor == b"0"
+                has_ended = cursor == b"0"
+
+            found.whole = await node.request("FT._LIST") == []
 
 
 def _prefixes(definition: Definition) -> list[bytes]:

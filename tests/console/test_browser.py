@@ -742,7 +742,7 @@ def test_with_tls_no_figure_hides_a_shard_that_is_down(
         for line, warning in (
             ("flushall", missing),
             ("config set maxmemory 2mb", missing),
-            ("namespace set pages prefix page: maxmemory 1kb", "not all keys could be counted"),
+            ("namespace set pages prefix page: maxmemory 1kb", "not all of its memory could be counted"),
         ):
             page.type(line)
             page.press("#typed button")

@@ -121,13 +121,23 @@ async def test_a_quota_evicts_as_many_keys_as_foretold(address, present, change)
     assert KEYS - await call(address, "DBSIZE") == pytest.approx(int(foretold[1]), abs=3)
 
 
+async def test_a_quota_that_an_index_may_fill_gets_a_warning(address):
+    await call(address, "HSET", "doc:1", "title", "grapes")
+    members, docs = await observe_all([address]), Definition("docs", prefixes=("doc:",), maxmemory="1mb")
+    assert await check_quotas(members, {}, "docs", docs) == []
+
+    await call(address, *["FT.CREATE", "titles", "PREFIX", "1", "doc:", "SCHEMA", "title", "TAG"])
+    (found,) = await check_quotas(members, {}, "docs", docs)
+    assert "could be counted" in found.text
+
+
 async def test_keys_that_cannot_be_counted_are_not_taken_for_none(address):
     members, shop = await observe_all([address]), Definition("shop", prefixes=("k",), maxmemory="1mb")
     for rules in ("~* -scan", "resetkeys ~other"):
         await call(address, *f"ACL SETUSER ops on >word +@all {rules}".split())
         with acting_as(Login("ops", "word")):
             (found,) = await check_quotas(members, {}, "shop", shop)
-        assert found.text.startswith("not all keys could be counted: any keys above")
+        assert found.text.startswith("not all of its memory could be counted: any keys above")
 
 
 @pytest.mark.parametrize(
