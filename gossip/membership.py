@@ -90,6 +90,7 @@ class Statistics:
     awareness: int
     news_waiting: int
     sealed: bool
+    accepts_plain: bool = True
     without_udp: tuple[Address, ...] = ()
     is_open: bool = False  # other machines reach the bus, and need neither a key nor an allowed address
 

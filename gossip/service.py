@@ -287,6 +287,7 @@ class Service(Membership):
             awareness=self.core.detector.awareness.score,
             news_waiting=len(self.core.detector.news),
             sealed=self._seal.seals,
+            accepts_plain=self._seal.accepts_plain,
             without_udp=() if self._tunnels is None else self._tunnels.without_udp(),
             is_open=self._is_exposed
             and self._seal.accepts_plain

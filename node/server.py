@@ -42,7 +42,7 @@ from node.backups.backup_commands import BackupCommands
 from node.backups.cluster_state import ClusterState
 from node.backups.manager import Backups
 from node.backups.scheduler import Scheduler
-from node.cluster.announcement import announced, parse_seeds, watch_announcement
+from node.cluster.announcement import announced, is_loopback, parse_seeds, watch_announcement
 from node.cluster.gossip_config import gossip_config
 from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
 from node.cluster.hot_keys import HotKeyNews
@@ -491,7 +491,7 @@ class Node:
         self.replication.excuse(self.engine.last_halt_ms)
 
     def _own_address(self) -> Address:
-        host = addresses_for_members(self.config)[0]
+        host = max(addresses_for_members(self.config), key=is_loopback)  # protected mode admits that one
         return Address({"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), self.replication.port)
 
     async def _load(self, found: bool) -> None:

@@ -90,6 +90,8 @@ async def members_at(address: Address) -> dict[Address, NodeView | str]:
     first, members = await discover(address)
     if isinstance(first, str):
         raise Failed(explain_no_answer(address, first))
+    if text := explain_closed_members(first, members):
+        raise Failed(text)
     return members
 
 
@@ -123,7 +125,7 @@ def explain_closed_members(view: NodeView, members: Views) -> str:
         return ""
     return (
         f"{view.address} answers, but its nodes listen only at {bind}. Work on its machine, or open them"
-        f" there with grapevine restart --set member-bind={view.address.host}"
+        f" there with grapevine restart --dir DIR --set member-bind={view.address.host}"
     )
 
 

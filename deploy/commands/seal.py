@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -13,51 +13,49 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView
 from client.text import many
 from deploy.access_options import add_access
-from deploy.commands.target import access_directory, any_member, find_directory
-from deploy.local.access.bus_key import bus_key_file
-from deploy.local.access.password import make_password, read_password
+from deploy.commands.target import any_member
+from deploy.local.access.password import make_password
 from deploy.operations.settings import cluster_members
 from node.cluster.gossip_keys import SEALING_STEPS
+from node.config.key_file import load_keyring
 from node.version import is_at_least
 
 if TYPE_CHECKING:
     from client.topology import Address
     from deploy.commands.screen import Screen
 
+KEY_FILE: Final = Path("gossip.keys")
+
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Generates a key, and gives it to all members without a pause. They keep it in their directories."
-        " Your copy is tls/gossip.keys in the directory of grapevine up, or else ./gossip.keys. You can"
-        " repeat the command. See docs/operate/security.md."
+        f" Your copy is ./{KEY_FILE}, with which you can repeat the command. See docs/operate/security.md."
     )
     add_access(parser)
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
-    address = any_member(options)
-    directory = access_directory(options) or find_directory(options)
-
-    # A launcher gives the key in its directory to every process that it starts later.
-    file = bus_key_file(directory) if directory else Path("gossip.keys")
     try:
-        screen.note(seal(address, file.absolute(), dry_run=options.dry_run))
-    except (Failed, OSError) as error:
+        screen.note(seal(any_member(options), KEY_FILE.absolute(), dry_run=options.dry_run))
+    except (Failed, OSError, ValueError) as error:
         screen.failed(str(error))
         return 1
     return 0
 
 
 def seal(address: Address, file: Path, *, dry_run: bool) -> str:
-    """Returns a sentence for the user. Raises Failed, or OSError for the key file."""
+    """Returns a sentence for the user. Raises Failed, or OSError and ValueError for the key file."""
     members = [_able(each) for each in trio.run(cluster_members, address).values()]
-    if all(each.number("grapevine_gossip_sealed") for each in members) and not file.exists():
+    if not any(each.number("grapevine_gossip_accepts_plain") for each in members):
         return "the cluster bus already has a key"
     if dry_run:
         return f"would give {many(len(members), 'member')} the key in {file}"
 
     make_password(file.parent, file.name)
-    trio.run(_take_steps, members, read_password(file.parent, file.name))
+    if (key := load_keyring("the key file", str(file)).keys[0]) is None:
+        raise Failed(f"{file} begins with `none`: move it away, or put a key into its first line")
+    trio.run(_take_steps, members, key.hex())
     return f"the cluster bus is sealed. A member that joins by hand needs --set gossip-key-file={file}"
 
 

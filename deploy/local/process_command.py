@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from deploy.local.access.bind import member_bind_of, with_loopback
-from deploy.local.access.bus_key import bus_key_file
+from deploy.local.access.bus_key import bus_key_file, uses_bus_key_file
 from deploy.local.access.password import (
     own_config,
     password_settings,
@@ -44,8 +44,8 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
 
     with suppress(ConfigError):  # the process reports it
         config = shared_config(plan.directory, plan.settings)
-        if (key := bus_key_file(plan.directory)).exists() and "gossip-key-file" not in config.given:
-            words += ["--set", f"gossip-key-file={key.absolute()}"]
+        if uses_bus_key_file(plan, config):
+            words += ["--set", f"gossip-key-file={bus_key_file(plan.directory).absolute()}"]
         if config.text("requirepass") and not config.text("masterauth"):  # they lack a login of their own
             words += ["--set", f"masterauth={config.text('requirepass')}"]
         bind = config.text("bind")

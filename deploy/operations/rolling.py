@@ -185,5 +185,5 @@ def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> str
     return "".join(
         f"; {name} changed" if BY_ANY_NAME[name].secret else f"; {name} {before[name]!r} -> {after[name]!r}"
         for name in names
-        if before[name] != after[name]
+        if before[name] != after[name] and name != "masterauth"  # no member tells it
     )

@@ -120,6 +120,7 @@ class ClusterUsers:
         if not self._confirmed.is_set() and self._is_informed():
             self._confirmed.set()
             self._users.set_unconfirmed(False)
+            self._admit_members()
 
     def _is_informed(self) -> bool:
         service = self._service
@@ -160,9 +161,14 @@ class ClusterUsers:
                 version = self._service.topology.version
                 self.apply_register()
                 self._log_login_problem()
-                if self._users.siblings is not None:  # protected mode must not part the processes
-                    count_as_local(self._service.topology.members[self._service.id].host)
+                self._admit_members()
                 await self._service.wait_changed(version)
+
+    def _admit_members(self) -> None:
+        """Protected mode must not part the members. Their machines get in at their own ports anyway."""
+        members = self._service.topology.members
+        trusted = members.values() if self._confirmed.is_set() else [members[self._service.id]]
+        count_as_local({each.host for each in trusted if each.status != "left"})
 
     def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO."""
@@ -404,7 +410,7 @@ class ClusterUsers:
         changed = self._account(name, rules) if rules else None
         if name == MEMBER_USER:
             return self._member_user_problem(changed)
-        return self._users.login_problem_with(self._users.member_login, name, changed)
+        return self._users.login_problem_with(name, changed)
 
     def _member_user_problem(self, changed: Account | None) -> str:
         """Whether a change of the members' own user would lock this member out, or restrict it."""

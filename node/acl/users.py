@@ -198,8 +198,9 @@ class Users:
             self._checked_login = question
         return self._login_problem
 
-    def login_problem_with(self, login: Login, name: str, changed: Account | None) -> str:
-        """Why a member's login would fail after this change of a user; '' if not, or if it is another's."""
+    def login_problem_with(self, name: str, changed: Account | None) -> str:
+        """Why `member_login` would fail after this change of a user; '' if not, or if it is another's."""
+        login = self.member_login
         account = self._account_of(login)
         if account is None or account.name != name or self._is_named_by_certificate(login):
             return ""

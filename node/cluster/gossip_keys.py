@@ -15,7 +15,9 @@ from gossip.sealing import Keyring
 from gossip.service import Service
 from gossip.state import replace_file
 from node.config.config import Config, StartError
+from node.config.config_file import replace_file as replace_text
 from node.config.key_file import load_keyring
+from node.config.siblings import Siblings
 from node.persistence.file_keys import PARAMETER as FILES_PARAMETER
 
 log = logging.getLogger("grapevine.node")
@@ -23,6 +25,7 @@ log = logging.getLogger("grapevine.node")
 PARAMETER: Final = "gossip-key-file"
 CHOICE_FILE: Final = "gossip-key-file.json"
 SEALED_FILE: Final = "sealed.keys"
+SHARED_FILE: Final = "tls/gossip.keys"  # in the directory of a local cluster
 SEALING_STEPS: Final = (1, 2, 3)  # accept the key, encrypt with it, refuse plain messages
 
 
@@ -94,6 +97,12 @@ def take_sealing_step(config: Config, key: str, step: int) -> None:
         file = Path(config.text("dir"), SEALED_FILE).absolute()
         replace_file(file, texts[step].encode())
         config.set_many([(PARAMETER, str(file))])
+
+    # By the last step all members encrypt. From then on a launcher must give its new processes the key.
+    if step == SEALING_STEPS[-1] and (siblings := Siblings.of(config)) is not None:
+        shared = siblings.directory / SHARED_FILE
+        shared.parent.mkdir(exist_ok=True)
+        replace_text(shared, texts[step].encode())
 
 
 class ChosenKeyFile:

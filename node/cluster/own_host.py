@@ -50,6 +50,10 @@ def _is_ours(host: str) -> bool:
     return can_bind(0, socket.SOCK_DGRAM, host)
 
 
+def _is_from_this_machine(session: Session) -> bool:
+    return session.address.rpartition(":")[0] == session.local_address.rpartition(":")[0]
+
+
 def _outward(bound: Iterable[str]) -> str:
     """It is an IPv4 address, because the cluster bus listens in one family."""
     return reachable([LOOPBACK, *(each for each in bound if ":" not in each and _is_ours(each))])
@@ -64,6 +68,7 @@ class OwnHost:
         self._meeting_count = 0
         self._for_clients = addresses_to_bind(config)
         self._for_members = addresses_for_members(config)
+        self._is_hidden = self._for_members == [LOOPBACK]
         bound = {*self._for_clients, *self._for_members}
         has_both = "0.0.0.0" in bound or (LOOPBACK in bound and len(bound) > 1)
         self._siblings = Siblings.of(config) if has_both and all(map(is_address, bound)) else None
@@ -74,7 +79,11 @@ class OwnHost:
 
     def chosen(self) -> str:
         """The host to announce now; '' if the configuration decides."""
-        if self._siblings is None or self._config.text("cluster-announce-ip"):
+        if self._siblings is None:
+            return ""
+        if self._is_hidden:
+            return LOOPBACK
+        if self._config.text("cluster-announce-ip"):
             return ""
         others = (each for each in self._service.topology.members.values() if each.id != self._service.id)
         is_called = self._meeting_count or has_outsider(others, self._siblings)
@@ -107,9 +116,12 @@ class OwnHost:
         self._service.update_self(host=host or None)
 
     def _host_for(self, session: Session | None) -> str:
-        if self._config.text("cluster-announce-ip"):
-            return LOOPBACK
-        if session is None or is_channel_fd(session.fd):  # only the router knows what that client dialled
+        is_direct = session is not None and not is_channel_fd(session.fd)
+        if self._is_hidden and session is not None and is_direct and _is_from_this_machine(session):
+            return LOOPBACK  # only there do the members listen
+        if announced := self._config.text("cluster-announce-ip"):
+            return announced if self._is_hidden else LOOPBACK
+        if session is None or not is_direct:  # only the router knows what that client dialled
             try:
                 return _outward(self._for_clients)
             except OSError as error:

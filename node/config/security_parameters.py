@@ -168,9 +168,10 @@ SECURITY_PARAMETERS: Final = (
     ),
     Parameter(
         "protected-mode", YesNo(), not _IS_IN_IMAGE,
-        doc="Refuse clients of other machines while the user `default` needs no password. This includes"
-        " members of the cluster. Existing connections are kept. A cluster bus without a key and without"
-        " `cluster-allow` admits only members and the hosts of `join`. In the image the default is `no`.",
+        doc="Refuse clients of other machines while the user `default` needs no password. The machines of"
+        " the cluster's members get in. Existing connections are kept. A cluster bus without a key and"
+        " without `cluster-allow` admits only members and the hosts of `join`. In the image the default"
+        " is `no`.",
     ),
     Parameter(
         "rename-commands", NamePairs(), "", grapevine_only=True, confidential=True,

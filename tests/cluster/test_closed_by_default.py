@@ -6,9 +6,11 @@ all that listens. Then the owner sets a password, and another user of the same m
 
 import os
 import re
+import subprocess
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from typing import NamedTuple
 
 import boto3
@@ -18,6 +20,7 @@ import yaml
 
 from chaos.hosts import host, inside
 from chaos.launching import ServerProcess
+from deploy.local.access.bus_key import bus_key_file
 from deploy.local.record import existing_record, write_record
 from deploy.local.spawn import grapevine_argv
 from deploy.machines.member_config import INSTALLED
@@ -96,6 +99,7 @@ def by_chart(site, secrets=()):
         line = line.replace("/etc/grapevine", str(site.directory)).replace("=/data", f"={kind}")
         line = line.replace("--memory-percent=75", "")  # there is no container
         line += f" --nodes={host(OURS)}:7000 --set=http-port={http_port}"
+        line += f" --set=join={host(OURS)}:7000" * (kind == "router")  # a pod's search skips its own address
         site.run(f"{' '.join(container['command'][1:])} {line}")
 
     password = (keys / "password").read_text() if secrets else None
@@ -152,6 +156,9 @@ WAYS = {
     "up, a trusting drop-in": Way(
         commands(f"up --drop-in --routers 2 --sentinel-port 26379 {TRUSTING}"),
         "6379 26379", "6379 redis, 26379 redis", 6379, SENTINEL,
+    ),
+    "up, a drop-in behind NAT": Way(
+        commands(f"up --drop-in {TRUSTING} --set cluster-announce-ip=192.0.2.1"), "6379", "6379 redis", 6379
     ),
     "up, a drop-in with metrics": Way(
         commands(f"up --drop-in --replicas 0 {TRUSTING} --set http-port=9121"),
@@ -229,7 +236,9 @@ def test_the_owner_opens_a_drop_ins_members_by_name(tmp_path):
         assert (refused.returncode, "member-bind" in refused.stderr) == (1, True), refused.stdout
         remedy = re.search(r"grapevine (restart .*)", " ".join(refused.stderr.split()))[1]
 
-        restarted = grapevine(*remedy.split(), "--dir", str(tmp_path / ".cluster"), "--yes")
+        assert grapevine("status", "-u", url).returncode == 0  # its own machine needs nothing
+
+        restarted = grapevine(*remedy.replace("DIR", str(tmp_path / ".cluster")).split(), "--yes")
         assert restarted.returncode == 0, restarted.stderr
         assert from_there("status", "-u", url).returncode == 0
         assert served_elsewhere(OURS, THEIRS, tmp_path) == items("6379 redis, 7000 redis, 7001 redis")
@@ -255,6 +264,44 @@ def test_a_bus_without_a_key_admits_the_machines_that_its_owner_has_named(tmp_pa
         assert "grapevine seal" in (tmp_path / "0.log").read_text()
 
 
+def seal(folder, *options):
+    """It leaves the key in its working directory."""
+    return subprocess.run(grapevine_argv(["seal", *options]), cwd=folder, check=False)
+
+
+def test_a_refused_or_half_done_seal_harms_nobody_and_later_nodes_get_the_key(tmp_path):
+    directory = tmp_path / ".cluster"
+    with started(commands("up --shards 1 --set gossip-key-file="), tmp_path):
+        assert reply_of(7000, "ACL SETUSER viewer on >word +@all -config|set")
+        assert seal(tmp_path, "-u", "redis://viewer:word@127.0.0.1:7000").returncode == 1
+        assert not bus_key_file(directory).exists()
+
+        key = (tmp_path / "gossip.keys").read_text().strip()
+        for step, port in product((1, 2), (7000, 7001, 6379)):
+            assert reply_of(port, f"GRAPEVINE CONFIG SEAL {step} {key}")
+        assert seal(directory, "--port", "7000").returncode == 1  # there it has another key
+        assert seal(tmp_path, "--port", "7000").returncode == 0
+
+        scaled = grapevine("scale", "--replicas", "2", "--dir", str(directory), "--yes")
+        assert scaled.returncode == 0, scaled.stderr
+        assert not [each for each in served_to_another_user(OURS, tmp_path) if each.endswith("bus")]
+
+
+def test_protected_mode_admits_the_machines_of_members_and_no_others(tmp_path):
+    node = "node --cluster --port 7000 --bind 0.0.0.0"
+    with machines(3), ExitStack() as stack:
+        site = Site(tmp_path, stack)
+        with inside(OURS):
+            site.run(f"{node} --dir ours --set cluster-allow={host(THEIRS)}")
+            assert reply_of(7000, "CLUSTER ADDSLOTSRANGE 0 16383")
+            wait_until(lambda: reply_of(7000, "SET key value"))
+        with inside(THEIRS):
+            site.run(f"{node} --dir theirs --join {host(OURS)}:7000 --replica-of {host(OURS)}:7000")
+            wait_until(lambda: reply_of(7000, "DBSIZE") == 1)
+
+        assert served_elsewhere(OURS, 3, tmp_path) == served_elsewhere(THEIRS, 3, tmp_path) == set()
+
+
 def test_one_command_seals_a_cluster_with_a_member_that_was_joined_by_hand(tmp_path):
     """The cluster is as 0.12 has left it: without a key, and with a drop-in's members at `bind`."""
     directory = tmp_path / ".cluster"
@@ -276,8 +323,7 @@ def test_one_command_seals_a_cluster_with_a_member_that_was_joined_by_hand(tmp_p
         assert "grapevine seal" in again.stdout + again.stderr
         wait_until(lambda: f"{host(THEIRS)}:6390" in grapevine("status", "--dir", str(directory)).stdout)
         for _ in range(2):
-            sealed = grapevine("seal", "--dir", str(directory))
-            assert sealed.returncode == 0, sealed.stderr
+            assert seal(tmp_path, "--dir", str(directory)).returncode == 0
         assert served_elsewhere(THEIRS, 3, tmp_path) == {"6390 redis"}
 
         assert grapevine("restart", "--dir", str(directory), "--yes").returncode == 0

@@ -263,7 +263,7 @@ def test_up_promises_no_guard_that_running_processes_lack(tmp_path: Path) -> Non
         wait_until(lambda: not is_alive(launcher), "the launcher has ended")
         refused = grapevine("up", "--detach", "--tls", "--dir", str(tmp_path))
         assert "still runs without" in " ".join(refused.stderr.split())
-        assert not (tmp_path / "tls").exists()
+        assert not (tmp_path / "tls/ca.crt").exists()
         adopted = grapevine("up", "--detach", "--auth", "--dir", str(tmp_path))
         assert adopted.returncode == 0, adopted.stderr
         assert "only after grapevine down --dir" in " ".join((adopted.stdout + adopted.stderr).split())

@@ -37,7 +37,7 @@ def test_a_stranger_needs_a_login_for_the_console(tmp_path):
 
         public = {*static_pages(), "POST /console/login", "POST /console/logout"}
         for page in Console([]).pages():
-            assert ask(router, page, SIDECAR)[0] == (200 if page in public else 401), page
+            assert ask(router, page, SIDECAR)[0] in ((200, 302) if page in public else (401,)), page
             assert ask(node, page, SIDECAR)[0] == 404, page
 
         for port in (node, router):

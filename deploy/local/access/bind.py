@@ -40,8 +40,7 @@ def member_bind_of(plan: ClusterPlan, config: Config) -> str:
     hides_members = is_drop_in(plan.settings) or plan.engine == MEMCACHED or plan.routers > 1
     if not hides_members or _is_only_local(config.text("bind")):
         return ""
-    are_called_from_outside = config.text("cluster-announce-ip") or has_remote_members(plan)
-    return "" if are_called_from_outside else LOCAL_HOST
+    return "" if has_remote_members(plan) else LOCAL_HOST
 
 
 def _is_only_local(bind: str) -> bool:

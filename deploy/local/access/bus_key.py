@@ -6,18 +6,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from deploy.local.access.password import make_password
-from deploy.local.access.tls_files import tls_directory
 from deploy.local.member_states import has_outside_members
 from deploy.local.plan import MEMCACHED, ClusterPlan
-from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER
+from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER, SEALED_FILE, SHARED_FILE
 
 if TYPE_CHECKING:
     from node.config.config import Config
 
 
 def bus_key_file(directory: Path) -> Path:
-    """If it exists, all processes get it."""
-    return tls_directory(directory) / "gossip.keys"
+    return directory / SHARED_FILE
+
+
+def uses_bus_key_file(plan: ClusterPlan, config: Config) -> bool:
+    """Whether all processes get that file. After `grapevine seal`, an empty setting no longer prevents it."""
+    if config.text(PARAMETER) or not bus_key_file(plan.directory).exists():
+        return False
+    return PARAMETER not in config.given or any(plan.directory.glob(f"*/{SEALED_FILE}"))
 
 
 def make_bus_key(plan: ClusterPlan, config: Config, before: ClusterPlan | None) -> str:

@@ -1,6 +1,8 @@
+from collections.abc import Iterable
+
 DENIED: bytes
 """The encoded error that protected-mode sends to clients on other machines."""
 NOT_ALLOWED: bytes
 """The encoded error for clients outside client-allow."""
 
-def count_as_local(host: str) -> None: ...
+def count_as_local(hosts: Iterable[str]) -> None: ...

@@ -578,7 +578,7 @@ cdef str _host_and_port(sockaddr_storage *name):
     return text[:len_bytes].decode("ascii")
 
 
-def count_as_local(str host not None):
-    """Lets this address of our machine pass protected mode. The members on one machine dial each other from it."""
+def count_as_local(hosts):
+    """Lets these addresses pass protected mode, in place of those of the last call."""
     global local_prefixes
-    local_prefixes = (*LOCAL, f"{host}:", f"[{host}]:")
+    local_prefixes = (*LOCAL, *[f"[{host}]:" if ":" in host else f"{host}:" for host in hosts])
