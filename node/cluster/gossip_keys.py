@@ -38,6 +38,10 @@ def restore_choice(config: Config) -> "ChosenKeyFile":
     Raises:
         StartError: the chosen key file can no longer be used.
     """
+    siblings = None if PARAMETER in config.given else Siblings.of(config)
+    if siblings is not None and (shared := siblings.directory / SHARED_FILE).exists():  # started by hand
+        config.set_many([(PARAMETER, str(shared))])
+
     choice = ChosenKeyFile(Path(config.text("dir")), config.text(PARAMETER))
     if (chosen := choice.of_last_run()) != config.text(PARAMETER):
         try:
