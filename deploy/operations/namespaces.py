@@ -13,11 +13,12 @@ import trio
 
 from client.call import call_ok, connect
 from client.connection import NoAnswer
+from client.errors import Failed
 from client.inspection.cluster_view import ClusterView, missing_shards
 from client.inspection.databases import enter_database
 from client.inspection.finding import Finding
 from client.inspection.namespace_usage import node_usage
-from client.inspection.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views, observe_all
 from client.resp import ErrorReply, Reply, as_bytes, encode_command
 from client.settings import DECIDE_MS
 from client.text import many
@@ -102,7 +103,11 @@ async def check_quotas(
     members: Views, present: Mapping[str, Definition], name: str, new: Definition | None
 ) -> list[Finding]:
     """What it does to the existing keys if the namespace `name` becomes `new`, or ends for None."""
+    members = await observe_all(members)  # the console's views can be older than the keys
     shards, old = ClusterView.of(members).shards(), present.get(name)
+    if not shards:
+        raise Failed("no primary answers: see grapevine status")
+
     after = [each for each in {**present, name: new}.values() if each is not None]
 
     findings = []

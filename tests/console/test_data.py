@@ -392,7 +392,7 @@ def test_every_way_to_a_quota_tells_how_many_keys_are_above_it(
         page.ask("run", {"line": line})["ask"],
         done.stdout + done.stderr,
     ):
-        assert int(re.search(r"about (\d+) keys above", text)[1]) == pytest.approx(200 - kept, abs=2), text
+        assert int(re.search(r"(\d+) keys above", text)[1]) == pytest.approx(200 - kept, abs=2), text
 
 
 def test_a_prefix_leads_to_exactly_its_keys(client: redis.Redis, page: Page) -> None:
