@@ -107,7 +107,7 @@ PROCESS_PARAMETERS = (
     ),
     Parameter(
         "member-bind", _TEXT, "", runtime=False, grapevine_only=True,
-        doc="Replaces `bind` for the ports that the clients of a proxy or of memcached do not need: the"
+        doc="Narrows `bind` for the ports that the clients of a proxy or of memcached do not need: the"
         " cluster bus, a router's own port, and `port` and `tls-port` except with `router-mode proxy`."
         " Empty: `bind`, but 127.0.0.1 under `grapevine up --drop-in` and `--engine memcached`.",
     ),

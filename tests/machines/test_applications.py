@@ -182,12 +182,12 @@ def test_a_further_router_that_still_has_the_old_address_is_not_an_applications(
 
 def test_up_and_status_warn_about_a_remote_node(station):
     warning = "nodes on several machines (10.0.0.1, 10.0.0.2)"
-    up = "grapevine up --drop-in --detach --set member-bind=10.0.0.1 --set protected-mode=no"
+    up = "grapevine up --drop-in --detach --set bind=10.0.0.1 --set member-bind=10.0.0.1"
     station.run("ip addr add 10.0.0.1/24 dev br0; ip addr add 10.0.0.2/24 dev br0")
     assert "several machines" not in station.run(f"{up}; grapevine status")
 
     node = "grapevine node --cluster --bind 10.0.0.2 --port 7100 --dir remote --join 10.0.0.1:7000"
-    node += " --set gossip-key-file=.cluster/tls/gossip.keys --set protected-mode=no"
+    node += " --set gossip-key-file=.cluster/tls/gossip.keys"
     with station.serving(node, "ready"):
         wait_until(lambda: warning in station.run("grapevine status", check=False), within_s=60)
         assert warning in station.run(f"grapevine down; {up}")
