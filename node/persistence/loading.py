@@ -75,7 +75,7 @@ class Loader:
             keep_expired: also load keys that have expired.
 
         Raises:
-            LoadError: the file is unreadable, damaged, truncated, or of an unknown version. The file is
+            LoadError: the file is unreadable, damaged, truncated, or has an unknown type. The file is
                 unchanged, and the keyspace holds a part of it.
         """
         decoder = Decoder(keyspace, keep_expired=keep_expired)

@@ -23,6 +23,7 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
+from node.engine.data.compressed_rdb import MAGIC as COMPRESSED_MAGIC
 from node.engine.data.hidden_databases import own_database
 from node.engine.data.rdb import SLOTS_ARRIVING
 from node.engine.files.log_scan import LogScan, find_mark
@@ -344,7 +345,7 @@ class LogLoader:
             )
 
     async def _is_snapshot(self, path: Path) -> bool:
-        return (await self._head(path, 6)).startswith((b"REDIS", b"VALKEY"))
+        return (await self._head(path, 6)).startswith((b"REDIS", b"VALKEY", COMPRESSED_MAGIC))
 
     async def _head(self, path: Path, count_bytes: int) -> bytes:
         with loading_file(path):

@@ -95,10 +95,11 @@ def payload(value, version=15):
     return body + crc64(body).to_bytes(8, "little")
 
 
-def snapshot(*values):
+def snapshot(*values, head=b"REDIS0015"):
     """The keys are k0, k1 and so on. There is no checksum."""
     entries = (value[:1] + text(b"k%d" % number) + value[1:] for number, value in enumerate(values))
-    return b"REDIS0015" + TEMPLATE + b"\xfe\0" + b"".join(entries) + b"\xff" + bytes(8)
+    templates = TEMPLATE if head.startswith(b"REDIS") else b""
+    return head + templates + b"\xfe\0" + b"".join(entries) + b"\xff" + bytes(8)
 
 
 def compressed(data, *, checksum=True):

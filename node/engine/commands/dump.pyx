@@ -44,10 +44,9 @@ from node.engine.data.rdb_values import SnapshotError
 
 cdef enum:
     VERSION_OLDEST = 9
+    VERSION_UNSUMMED = 15  # since Redis 8.10, HIMPORT is replicated as RESTORE without a checksum
     VERSION_VALKEY = 80
     FOOTER_BYTES = 10
-
-VERSIONS_READ = (*range(1, 17), 80, 81)  # the snapshot versions, plus older ones that payloads may have
 
 # The payload version of each RDB type that version 9 lacks.
 cdef dict VERSION_OF_KIND = {19: 10, 22: VERSION_VALKEY, 24: 12, 26: 13}
@@ -128,7 +127,7 @@ cdef uint64_t _checksum(Span data, bint may_halt) except? 0:
     return crc64_update(crc, data.at + at, data.len_bytes - at)
 
 
-# Returns the payload's version; 0: the payload is too short, its checksum is wrong, or its version is unsupported.
+# Returns the payload's version; 0: it is too short, or its checksum is wrong. Its type decides whether we can read it.
 cdef int _version_of(Span payload) except -1:
     cdef uint16_t version
     cdef uint64_t crc
@@ -136,9 +135,9 @@ cdef int _version_of(Span payload) except -1:
         return 0
     memcpy(&version, payload.at + payload.len_bytes - FOOTER_BYTES, 2)
     memcpy(&crc, payload.at + payload.len_bytes - 8, 8)
-    if crc == 0 and version in (15, 16):  # Redis 8.10 replicates HIMPORT as RESTORE without a checksum
+    if crc == 0 and VERSION_UNSUMMED <= version < VERSION_VALKEY:
         return version
-    return version if version in VERSIONS_READ and crc == _checksum(span_of(payload.at, payload.len_bytes - 8), True) else 0
+    return version if crc == _checksum(span_of(payload.at, payload.len_bytes - 8), True) else 0
 
 
 # Replicates the restored value in a form that the oldest supported replica can read.

@@ -34,6 +34,7 @@ class CompressedRdb:
         self._frame = LZ4FrameDecompressor()
         self._envelope = b""
         self.rest = b""  # the input after the end of the frame
+        self.taken_bytes = 0  # of the input, without `rest`
 
     @property
     def done(self) -> bool:
@@ -42,11 +43,13 @@ class CompressedRdb:
 
     def unpack(self, data: bytes) -> Iterator[bytes]:
         """Yields the plain bytes in pieces of limited size. Raises ValueError for damage."""
+        self.taken_bytes += len(data)
         missing_bytes = len(ENVELOPE) - len(self._envelope)
         self._envelope, data = self._envelope + data[:missing_bytes], data[missing_bytes:]
         if not ENVELOPE.startswith(self._envelope):
             raise ValueError(
-                f"Valkey's compression {self._envelope[3:].hex(' ')} is unknown: only LZ4 is read"
+                f"Valkey's compression {self._envelope[3:].hex(' ')} is unknown: only LZ4 is read. Have"
+                " Valkey write it with rdbcompression yes"
             )
         more = bool(data)
         while more and not self.done:
@@ -57,3 +60,4 @@ class CompressedRdb:
             data, more = b"", len(plain) == PIECE_BYTES or not self._frame.needs_input
             yield plain
         self.rest = data or (self.done and self._frame.unused_data) or b""
+        self.taken_bytes -= len(self.rest)

@@ -5,6 +5,7 @@ from typing_extensions import Buffer
 
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb_values import SnapshotError as SnapshotError
+from node.engine.data.rdb_values import UnsupportedData as UnsupportedData
 from node.engine.data.translation import Translation
 
 VERSION_ANY: int
@@ -15,8 +16,6 @@ VERSION_IDEMPOTENCY: int
 VERSION_VALKEY: int
 CLUSTER_DATABASES: bytes
 SLOTS_ARRIVING: bytes
-VERSIONS_READ: range
-VALKEY_VERSIONS_READ: range
 
 class Decoder:
     """Loads a snapshot into a keyspace. The input may be split anywhere.
@@ -29,7 +28,7 @@ class Decoder:
     """0 until the header has been read."""
     database: int
     offset: int
-    """Bytes of the snapshot decoded so far."""
+    """Bytes of the snapshot decoded so far. Once it is done, its length as it was fed."""
     key_count: int
     expired_count: int
     """Entries left out because they had expired."""

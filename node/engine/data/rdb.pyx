@@ -80,11 +80,12 @@ from node.engine.data.field_expiry import expiring_hash
 from node.engine.data.idempotency_expiry import idempotent_stream
 from node.engine.data.tag_metadata import invalidated
 from node.engine.data.hidden_databases import own_database
-from node.engine.data.rdb_values import SnapshotError
+from node.engine.data.rdb_values import KIND_NAMES, SnapshotError, UnsupportedData
 from node.engine.structures.foreign_types import ARRAY
 from node.engine.structures.module_types import module_name
 
 cdef enum:
+    OPCODE_LOWEST = 0xE0  # new opcodes count down, and new types count up
     OPCODE_HASH_TEMPLATES = 0xF2  # Redis only
     OPCODE_SLOT_IMPORT = 0xF3  # in Valkey; since Redis 8.6, metadata that a module has attached to the next key
     OPCODE_SLOT_INFO = 0xF4
@@ -136,8 +137,8 @@ SLOTS_ARRIVING = b"slots-arriving"  # an aux field: the writer may have hidden d
 # Replaces SLOTS_ARRIVING if clients see several databases, and holds their number. Older versions then refuse all but database 0.
 CLUSTER_DATABASES = b"cluster-databases"
 cdef tuple LARGE_FIELDS = (b"search-indexes", b"namespaces-1", b"slot-marks-1", b"users-1", b"settings-1", b"scripts-1")  # kept at any size
-VERSIONS_READ = range(5, 17)  # newer versions add types, which are refused by name when they occur
-VALKEY_VERSIONS_READ = range(VERSION_VALKEY, 82)
+# There is no newest version. A new format has always had a new type or opcode, which is refused by name when it occurs.
+VERSION_OLDEST_READ = 5
 
 
 # Sets one bit for each slot. Returns False for None, which stands for all slots.
@@ -256,10 +257,14 @@ cdef class Decoder(ValueReader):
                     raise ValueError("its LZ4 frame goes on after the end of the snapshot")
             if self._compressed.done and self._expecting != EXPECT_NOTHING:
                 raise ValueError("its LZ4 frame ends in the middle of the snapshot")
+        except UnsupportedData:
+            raise
         except ValueError as error:
             self._broken = self._broken or str(self._damage(str(error)))
             self._builder.drop()
             raise SnapshotError(self._broken) from None
+        if self._compressed.done:  # what follows a snapshot is found by its length
+            self.offset = self._compressed.taken_bytes
         return self._compressed.rest
 
     def _feed_plain(self, data):
@@ -364,9 +369,9 @@ cdef class Decoder(ValueReader):
 
     cdef object _refusal(self, str name, int kind):
         error = ValueReader._refusal(self, name, kind)
-        if kind != KIND_MODULE and kind != KIND_ARRAY:
-            return error
-        return SnapshotError(f"{error}; grapevine follow and restore can leave such keys behind with --skip-types")
+        if kind == KIND_MODULE or kind == KIND_ARRAY:
+            return UnsupportedData(f"{error}; grapevine follow and restore can leave such keys behind with --skip-types")
+        return UnsupportedData(f"{error}; unless the file is damaged, remove such data at the server that wrote it")
 
     # --- pieces. Each returns 0 and consumes nothing if its bytes are incomplete. ----------------------------
     cdef bint _step(self) except -1:
@@ -493,11 +498,9 @@ cdef class Decoder(ValueReader):
             if at[index] < 48 or at[index] > 57:
                 raise self._damage("the version of the RDB snapshot is not a number")
             self.version = self.version * 10 + at[index] - 48
-        known = VALKEY_VERSIONS_READ if self._valkey else VERSIONS_READ
-        if self.version not in known:
-            raise self._damage(
-                f"RDB version {self.version} {'of Valkey ' if self._valkey else ''}cannot be read, only {known[0]} to {known[-1]}"
-            )
+        oldest = VERSION_VALKEY if self._valkey else VERSION_OLDEST_READ
+        if self.version < oldest:
+            raise self._damage(f"RDB version {self.version} {'of Valkey ' if self._valkey else ''}cannot be read, only {oldest} and later")
         self._expecting = EXPECT_OPCODE
         return True
 
@@ -531,14 +534,13 @@ cdef class Decoder(ValueReader):
             self._expecting = EXPECT_MODULE
         elif opcode == OPCODE_SLOT_IMPORT and self._valkey:
             self._expecting = EXPECT_SLOT_IMPORT
-        elif opcode == OPCODE_SLOT_IMPORT:
-            raise self._damage("a key with metadata of a module, which cannot be loaded")
         elif opcode == OPCODE_HASH_TEMPLATES and self.version > VERSION_IDEMPOTENCY and not self._valkey:
             self._expecting = EXPECT_TEMPLATE
         elif opcode == OPCODE_OLD_FUNCTION:
             raise self._damage("functions of a preview of Redis 7.0, which cannot be loaded")
-        elif opcode >= 0xF0:
-            raise self._damage(f"opcode {opcode:#x} is unknown")
+        elif opcode >= OPCODE_LOWEST:
+            name = None if self._valkey else KIND_NAMES.get(opcode)
+            raise self._refusal(name or f"record with the unknown opcode {opcode:#x}", opcode)
         else:
             self._kind = opcode
             self._expecting = EXPECT_KEY

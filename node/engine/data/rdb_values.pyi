@@ -4,3 +4,6 @@ def module_name(module_id: int) -> str: ...
 
 class SnapshotError(ValueError):
     """A snapshot cannot be loaded or written. The message gives the cause and the position."""
+
+class UnsupportedData(SnapshotError):
+    """A snapshot has a type or opcode that we cannot load, so its server's next one will fail too."""

@@ -175,8 +175,14 @@ KIND_NAMES = {
     27: "stream",
     28: "sparse array of Redis 8.8",
     **dict.fromkeys(range(29, 33), "hash"),
-    0xF3: "key with metadata of a module",  # an opcode that a DUMP payload has in place of its type
+    33: "Roaring bitmap of Redis 8.12",
+    **dict.fromkeys((34, 35), "set with expiring members of Redis 8.12"),
+    36: "GCRA rate limiter of Redis 8.12",
+    # These two are opcodes, which come before the type, also in a DUMP payload.
+    0xF1: "key that BLESS of Redis 8.12 protects from eviction",
+    0xF3: "key with metadata of a module",
     KIND_VALKEY_HASH: "hash",
+    0x117: "path hash of Valkey 9.2",
 }
 
 # module id: (our type, the version of its encoding)
@@ -189,6 +195,10 @@ cdef dict MODULE_IDS = {
 
 class SnapshotError(ValueError):
     """A snapshot cannot be loaded. The message gives the cause and the byte offset."""
+
+
+class UnsupportedData(SnapshotError):
+    """A snapshot has a type or opcode that we cannot load, so its server's next one will fail too."""
 
 
 cdef class ValueReader:
@@ -205,8 +215,8 @@ cdef class ValueReader:
         return SnapshotError(f"{what} (at byte {self.offset} of the snapshot)")
 
     cdef object _refusal(self, str name, int kind):
-        self._unsupported = f"a {name} (type {kind})"
-        return self._damage(f"{self._unsupported} is not supported")
+        self._unsupported = f"a {name} (type {kind & 0xFF})"
+        return UnsupportedData(str(self._damage(f"{self._unsupported} is not supported")))
 
     cdef int begin_value(self, int kind) except -1:
         cdef int type
@@ -220,10 +230,8 @@ cdef class ValueReader:
             self._kind = kind
             self._piece = PIECE_MODULE
             return 0
-        if kind not in KIND_NAMES:
-            raise self._damage(f"a value of unknown type (type {kind & 0xFF}) is not supported")
         if kind not in BEGINNINGS:
-            raise self._refusal(KIND_NAMES[kind], kind)
+            raise self._refusal(KIND_NAMES.get(kind, "value of unknown type"), kind)
         type, self._piece = BEGINNINGS[kind]
         self._kind = kind
         self._field_expiry_ms = -1

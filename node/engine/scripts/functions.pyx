@@ -17,7 +17,6 @@ from node.engine.scripts.scripts cimport Scripts, scripts_of, scripts_opened
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport span_bytes
 
-from node.engine.commands.dump import VERSIONS_READ
 from node.engine.memory.crc64 import crc64
 from node.engine.memory.lzf import unpack
 from node.engine.requests.reply import CommandError
@@ -175,7 +174,7 @@ def read_dump(bytes payload not None):
     if end < 0:
         raise CommandError(_DAMAGED)
     version = int.from_bytes(payload[end : end + 2], "little")
-    if version not in VERSIONS_READ or crc64(payload[: end + 2]) != int.from_bytes(payload[end + 2 :], "little"):
+    if version == 0 or crc64(payload[: end + 2]) != int.from_bytes(payload[end + 2 :], "little"):
         raise CommandError(_DAMAGED)
     data = payload[:end]
     at = 0

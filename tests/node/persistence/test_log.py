@@ -14,6 +14,7 @@ import pytest
 from node.engine.requests.reply import Status
 from node.persistence.manifest import LogManifest
 from tests.node.persistence.parts import Lasting, LastingRedis, write_everything
+from tests.support import foreign_formats as foreign
 from tests.support.live_files import read_files
 from tests.support.peers import SYSTEM, needs
 from tests.support.protocol import request
@@ -191,6 +192,33 @@ def test_it_is_written_anew_when_it_has_grown(tmp_path: Path) -> None:
         node.kill()
         node.start()
         assert node.call(b"GET", b"k") == b"6"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_compressed", [False, True])
+def test_the_base_of_a_newer_server_loads_unless_it_has_an_unknown_type(
+    tmp_path: Path, is_compressed: bool
+) -> None:
+    def write_base(value: bytes) -> None:
+        data = foreign.snapshot(b"\0" + foreign.text(b"v" * 1000), value, head=b"VALKEY082")
+        base.write_bytes(
+            (foreign.compressed(data) if is_compressed else data) + request([b"SET", b"later", b"1"])
+        )
+
+    logs = tmp_path / "a" / "appendonlydir"
+    logs.mkdir(parents=True)
+    base = logs / "appendonly.aof.1.base.rdb"
+    (logs / "appendonly.aof.manifest").write_text(f"file {base.name} seq 1 type b\n")
+    with Lasting(tmp_path / "a", *LOG) as node:
+        write_base(b"\x17\0")
+        before = {each: each.read_bytes() for each in logs.iterdir()}
+        assert node.spawn().wait(30) == 1
+        assert "key b'k1' in database 0: a path hash" in node.log
+        assert {each: each.read_bytes() for each in logs.iterdir()} == before
+
+        write_base(b"\0\1v")
+        node.start()
+        assert node.call(b"DBSIZE") == 3
 
 
 @pytest.mark.extended

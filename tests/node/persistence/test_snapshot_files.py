@@ -76,7 +76,7 @@ def test_a_file_that_is_cut_or_damaged_ends_the_start_and_stays(tmp_path: Path) 
             good[: len(good) // 2],
             b"",
             bytes(flipped),
-            b"REDIS0099" + good[9:],
+            b"REDIS0099\x63\x01k" + good[9:],
         ):
             file.write_bytes(bad)
             (tmp_path / "a" / "log").unlink()

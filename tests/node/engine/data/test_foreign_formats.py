@@ -7,7 +7,7 @@ import sys
 import cbor2
 import pytest
 
-from node.engine.data.rdb import Decoder, SnapshotError
+from node.engine.data.rdb import Decoder, SnapshotError, UnsupportedData
 from node.engine.structures.foreign_types import parse_types, type_of_payload
 from tests.fuzz.mutation import mutate
 from tests.fuzz.targets import Rdb
@@ -120,6 +120,56 @@ def test_named_types_are_left_behind_with_their_expiry(piece_bytes):
 def test_our_own_types_cannot_be_left_behind(text):
     with pytest.raises(ValueError, match="timeseries"):
         parse_types(text)
+
+
+def head_of(version):
+    return (b"REDIS%04d" if version < 80 else b"VALKEY%03d") % version
+
+
+@pytest.mark.parametrize("version", [17, 18, 79, 81, 82, 100])
+def test_a_newer_version_with_known_types_is_read(version):
+    value = b"\4\1\1f\1v"
+    ours = loaded(foreign.snapshot(value, head=head_of(version)))
+    assert ours.call(b"RESTORE", b"k1", b"0", foreign.payload(value, version)) == b"+OK\r\n"
+    assert [ours.value(b"HGET", key, b"f") for key in (b"k0", b"k1")] == [b"v", b"v"]
+
+    library = b"#!lua name=l\nredis.register_function('f', function() return 7 end)"
+    ours.call(b"FUNCTION", b"RESTORE", foreign.payload(b"\xf5" + foreign.text(library), version))
+    assert ours.value(b"FCALL", b"f", b"0") == 7
+
+
+@pytest.mark.parametrize(("version", "is_taken"), [(14, False), (15, True), (17, True), (81, False)])
+def test_only_newer_redis_may_leave_out_the_checksum_of_a_payload(version, is_taken):
+    payload = foreign.payload(b"\0\1v", version)[:-8] + bytes(8)
+    assert (Ours().call(b"RESTORE", b"k", b"0", payload) == b"+OK\r\n") == is_taken
+
+
+@pytest.mark.parametrize(
+    ("version", "kind", "name"),
+    [
+        (17, 33, "Roaring bitmap"),
+        (17, 34, "expiring members"),
+        (17, 35, "expiring members"),
+        (17, 36, "GCRA"),
+        (17, 241, "BLESS"),
+        (18, 37, "type 37"),
+        (18, 239, "type 239"),
+        (81, 23, "path hash"),
+        (82, 24, "type 24"),
+        (82, 241, "type 241"),
+        (82, 242, "type 242"),
+    ],
+)
+def test_what_a_newer_version_adds_is_refused_by_name(version, kind, name):
+    value = bytes([kind]) + b"\1v"
+    data = foreign.snapshot(b"\0\1v", value, head=head_of(version))
+    for file in (data, foreign.compressed(data)):
+        with pytest.raises(UnsupportedData, match=f"{name}.* remove such data"):
+            loaded(file)
+
+    ours = restored(b"\0\3old")
+    assert name.encode() in ours.call(b"RESTORE", b"k0", b"0", foreign.payload(value, version), b"REPLACE")
+    assert ours.value(b"GET", b"k0") == b"old"
 
 
 def test_a_compressed_file_is_complete_only_with_its_frame():
