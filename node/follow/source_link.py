@@ -23,7 +23,7 @@ from node.follow.names import UNCHANGED, names_for
 from node.follow.positions import Copied
 from node.follow.slot_set import CLUSTER_WIDE_SLOT, SlotSet, contains, to_text
 from node.follow.source_map import Report
-from node.follow.staged_copy import StagedCopy
+from node.follow.staged_copy import MustStop, StagedCopy
 from node.follow.stream_rules import FollowedStream
 from node.follow.sync_connection import POLL_INTERVAL_MS, SyncConnection
 from node.follow.wipe_guard import Origin, objection, with_origin
@@ -133,6 +133,8 @@ class SourceLink:
                 doublings = min(self._wasted_syncs - 1, 10) if wasted else 0
                 retry_ms = manager.now_ms() + min(RETRY_MS << doublings, RETRY_MS_MAX)
                 self._report_failure(error)
+                if isinstance(error, MustStop):
+                    status.state = "stopped"
             self.slots = self._installing = 0
             self.awaits_report = False
             if status.state != "stopped":
@@ -252,8 +254,7 @@ class SourceLink:
         self._check()
         origin = Origin(status.replid, status.address, self.slots)
         if why := await objection(follower, setting, origin, self._report.histories, staged.decoder):
-            status.state = "stopped"
-            raise CannotFollow(why)
+            raise MustStop(why)
         await follower.confirm_setting(partial(with_origin, origin))
         self._check()
 

@@ -17,7 +17,7 @@ from node import shard_state
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.compression.compressor import set_compression
 from node.engine.data.keyspace import Keyspace
-from node.engine.data.rdb import Decoder, SnapshotError
+from node.engine.data.rdb import Decoder, SnapshotError, UnsupportedData
 from node.engine.requests.followed_stream import CannotFollow
 from node.engine.structures.whole_databases import home_of
 from node.follow.names import UNCHANGED, Names
@@ -36,6 +36,10 @@ ATOMIC_BYTES_MAX: Final = 16 << 20  # a larger slot is replaced in pieces, or cl
 KEYS_PER_STEP: Final = 1_000
 SWEPT_PER_STEP: Final = 20_000
 MULTI, EXEC = encode_command(b"MULTI"), encode_command(b"EXEC")
+
+
+class MustStop(CannotFollow):
+    """Another full sync would only load the source and fail again, so the link waits for FOLLOW START."""
 
 
 class StagedCopy:
@@ -93,6 +97,8 @@ class StagedCopy:
         decoder, load = self.decoder, self._load
         try:
             self.rest += decoder.feed(data)
+        except UnsupportedData as error:
+            raise MustStop(f"its snapshot cannot be loaded: {error}. Then start following again") from None
         except SnapshotError as error:
             raise CannotFollow(f"its snapshot cannot be loaded: {error}") from None
         if self._names.must_stay and decoder.renamed:

@@ -97,6 +97,18 @@ def test_problems_are_accepted_one_by_one_and_named_types_stay_behind(new, follo
         assert ask(old.port, "ROLE")[0] == b"master"  # the way back would delete the arrays
 
 
+@needs("redis-8.8")
+def test_follow_stops_at_an_unsupported_type_and_goes_on_when_it_is_run_again(new, follow):
+    with Peer(name="redis-8.8") as old:
+        ask(old.port, "SET kept 1; ARSET numbers 1 7; CONFIG RESETSTAT")
+        assert "key b'numbers' in database 0: a sparse array" in follow(new, url(old.port), status=1)
+        assert (ask(old.port, "INFO stats")["sync_full"], ask(new, "DBSIZE")) == (1, 0)
+
+        ask(old.port, "DEL numbers")
+        follow(new, url(old.port))
+        assert ask(new, "KEYS *") == [b"kept"]
+
+
 @needs("redis-8")
 def test_no_way_back_is_opened_that_the_source_could_not_load(new):
     with Peer(name="redis-8") as old:

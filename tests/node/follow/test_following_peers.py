@@ -178,7 +178,7 @@ async def test_repeated_full_syncs_and_a_lack_of_memory_are_explained(nursery, t
 
 
 @needs("redis-8")
-async def test_the_keys_of_a_module_halt_the_link_until_they_are_gone(nursery, tmp_path) -> None:
+async def test_the_keys_of_a_module_stop_the_link_until_it_is_started_again(nursery, tmp_path) -> None:
     new = await start_ours(nursery, tmp_path, 1)
     with Peer("redis-8", *foreign_module(tmp_path)) as old:
         await run(old.address, "VADD vectors VALUES 2 1 1 copied")
@@ -188,7 +188,9 @@ async def test_the_keys_of_a_module_halt_the_link_until_they_are_gone(nursery, t
         await run(old.address, "SET k before", "FOREIGN.SET v", "SET k after")
         await new.reports("cannot be loaded")
         assert await pipeline(new.address, "GET k", "VCARD vectors") == [b"before", 2]
+        assert [link.state for link in new.statuses()[0].links] == ["stopped"]
         await run(old.address, "DEL v")
+        await run(new.address, f"FOLLOW START {old.address}")
         await new.caught_up()
         assert await call(new.address, "GET k") == b"after"
 
