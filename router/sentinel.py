@@ -272,7 +272,7 @@ class Sentinel:
         own = partial(command, group="sentinel", since="2.8.4", categories="admin dangerous")
         table = {
             "ckquorum": (3, self._ckquorum, "Checks whether there are enough voters for a failover."),
-            "failover": (3, self._failover, "Makes a replica the primary, without losing a write."),
+            "failover": (-3, self._failover, "Makes a replica the primary, without losing a write."),
             "flushconfig": (2, lambda _session, _args: OK, "Does nothing: what matters is on disk."),
             "get-master-addr-by-name": (3, self._address, "Returns the primary's address."),
             "help": (2, answer_help, "Lists the subcommands."),
@@ -285,6 +285,8 @@ class Sentinel:
             "sentinels": (3, self._others, "Describes the other routers with a Sentinel port."),
             "slaves": (3, self._replicas, "Describes the replicas."),
         }
+        for name in [each for each in table if "master" in each]:  # Valkey has a second name for each
+            table[name.replace("masters", "primaries").replace("master", "primary")] = table[name]
         for name in ("monitor", "remove", "set", "config"):
             table[name] = (-2, _refuse_to_set, "Refused: there is nothing to set.")
 
@@ -373,7 +375,11 @@ class Sentinel:
         return int(group is not None and matches(args[2], group.name.encode()))
 
     def _failover(self, _session: Session, args: list[bytes]) -> Reply:
+        """Valkey's COORDINATED asks for what every failover here does."""
         group = self._named(args[2])
+        if [word.lower() for word in args[3:]] not in ([], [b"coordinated"]):
+            raise CommandError("ERR syntax error")
+
         shard = only_shard(self._cluster.topology)
         if shard is not None and shard.successor:
             raise CommandError("INPROG Failover already in progress")

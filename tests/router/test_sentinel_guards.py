@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -17,6 +19,7 @@ from tests.node.replication.parts import Client
 from tests.router.scripted_cluster import ScriptedCluster
 from tests.support.in_process import call, code_of, pipeline
 from tests.support.oracle import Ours
+from tests.support.peers import needs, program
 from tests.support.waiting import until
 
 DEAD = {"status": "dead"}
@@ -38,6 +41,36 @@ async def port(nursery):
     )
     await nursery.start(sentinel.run)
     return SimpleNamespace(address=address, cluster=cluster, watch=watch, router=router, sentinel=sentinel)
+
+
+@needs("valkey-9")
+async def test_each_name_that_valkey_gives_a_subcommand_is_answered(port, tmp_path):
+    (file := tmp_path / "sentinel.conf").write_text(f"port {(own := free_port())}\nbind 127.0.0.1\n")
+    async with trio.open_nursery() as nursery:
+        start = partial(trio.run_process, stdout=subprocess.PIPE, check=False, cwd=tmp_path)
+        valkey, said = await nursery.start(start, [program("valkey-9"), file, "--sentinel"]), b""
+        while b"Sentinel ID" not in said:
+            said += await valkey.stdout.receive_some() or pytest.fail(said.decode())
+        theirs, ours = [
+            {row[0]: row[1] for row in (await call(each, "COMMAND INFO sentinel"))[0][9]}
+            for each in (Address("127.0.0.1", own), port.address)
+        ]
+        nursery.cancel_scope.cancel()
+
+    lacking = {name.removeprefix(b"sentinel|") for name in theirs.keys() - ours.keys()}
+    assert lacking == {b"debug", b"info-cache", b"pending-scripts", b"simulate-failure"}
+    address = f"127.0.0.1 {port.cluster.ports['a']}"
+    for old, new in (
+        ("MASTERS", "PRIMARIES"),
+        ("MASTER m", "PRIMARY m"),
+        ("GET-MASTER-ADDR-BY-NAME m", "GET-PRIMARY-ADDR-BY-NAME m"),
+        (f"IS-MASTER-DOWN-BY-ADDR {address} 0 *", f"IS-PRIMARY-DOWN-BY-ADDR {address} 0 *"),
+    ):
+        assert await call(port.address, f"SENTINEL {new}") == await call(port.address, f"SENTINEL {old}")
+
+    assert ours[b"sentinel|failover"] == theirs[b"sentinel|failover"]
+    assert code_of(await call(port.address, f"{FAILOVER} OTHER")) == "ERR"
+    assert await call(port.address, f"{FAILOVER} COORDINATED") == b"OK"
 
 
 def fields(reply):
