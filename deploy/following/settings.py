@@ -12,6 +12,7 @@ from client.settings import as_dict
 from deploy.following.side import Layout
 from node.acl.foreign_rules import parse_acl_list
 from node.config.cluster_parameters import COMPARED, why_not_shared
+from node.config.config_file import split_rules
 from node.config.namespace_definitions import from_text
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
@@ -78,11 +79,11 @@ def differing_default(theirs: str, ours: str) -> Iterator[Finding]:
     """Compares the rules of `default`; '' if they are hidden. Each side may have its own password. No I/O."""
 
     def passwords(rules: str) -> set[str]:
-        return {word for word in rules.split() if word.startswith("#")}
+        return {word for word in split_rules(rules) if word.startswith("#")}
 
     def permissions(rules: str) -> str:
         ignored = {"nopass", "sanitize-payload", *passwords(rules)}
-        return " ".join(word for word in rules.split() if word not in ignored)
+        return " ".join(word for word in split_rules(rules) if word not in ignored)
 
     if not (theirs and ours):
         return
@@ -90,7 +91,7 @@ def differing_default(theirs: str, ours: str) -> Iterator[Finding]:
     differences = []
     if permissions(theirs) != permissions(ours):
         differences.append(f"has the rules `{permissions(theirs)}`")
-    if "nopass" in theirs.split() and "nopass" not in ours.split():
+    if "nopass" in split_rules(theirs) and "nopass" not in split_rules(ours):
         differences.append("needs no password")
     if len(passwords(theirs)) > 1 and passwords(theirs) - passwords(ours):
         differences.append("has further passwords")

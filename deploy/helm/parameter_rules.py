@@ -25,7 +25,6 @@ from node.config.parameter_kinds import (
     Integer,
     Kind,
     Limits,
-    Measures,
     Memory,
     MemoryOrAuto,
     MemoryOrPercent,
@@ -33,6 +32,7 @@ from node.config.parameter_kinds import (
     Only,
     Percentiles,
     YesNo,
+    YesOrVariants,
 )
 from node.config.persistence_parameters import FileName, SaveRules
 from node.config.rate_limits import RateLimits
@@ -75,8 +75,8 @@ def rule_of(kind: Kind) -> dict[str, object]:  # noqa: C901 (a table)
             return _rule(f"{_SIZE}|0*(100|[0-9]?[0-9])%", f"{_EXAMPLE}, or a percentage")
         case MemoryOrAuto():
             return _rule(f"auto|{_SIZE}", "auto, 0 or at least 64mb", low=64 << 20, high=1e30, zero=True)
-        case Measures():
-            return _rule("yes|no|(cpu|net|mem)( (cpu|net|mem))*", "yes or no")
+        case YesOrVariants(variants=words):
+            return _rule(f"yes|no|({'|'.join(words)})( ({'|'.join(words)}))*", "yes or no")
         case ShutdownOptions(words=words):
             either = ("|".join(word for word in words if word != other) for other in ("save", "nosave"))
             return _rule("|".join(f"({each})( ({each}))*" for each in either), "options of SHUTDOWN")

@@ -15,11 +15,10 @@ from typing import Final
 
 import trio
 
-from deploy.local.access.password import own_config
-from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
+from deploy.local.access.password import shared_config
+from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.processes import is_runnable
 from gossip.config import GossipConfig
-from node.config.config_file import read_typed
 
 NODES_PER_CORE: Final = 22
 GROWTH: Final = 1.5  # more members also bring each member more news, so the timings outgrow their number
@@ -45,11 +44,7 @@ def crowded_settings(plan: ClusterPlan, cores: int) -> list[str]:
         "probe-timeout-ms": default.probe_timeout_ms,
     }
 
-    named = set(last_settings(plan.settings))
-    if (shared := own_config(plan.directory)).exists():
-        lines = read_typed(shared).lower().splitlines()
-        named.update(name for line in lines for name in line.split()[:1])
-    if not named.isdisjoint(timings_ms):
+    if not shared_config(plan.directory, plan.settings).given.isdisjoint(timings_ms):
         return []
     return [f"{name}={factor * value_ms}" for name, value_ms in timings_ms.items()]
 

@@ -35,6 +35,7 @@ from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.local.access.client_options import ClientOptions
 from gossip.slots import SLOT_COUNT
+from node.config.config_file import BLANKS
 from node.config.security_parameters import SENT_BY_PROXIES, Renames, rename_pairs
 from node.config.service_parameters import OWN_PORT, UNIX_SOCKETS
 
@@ -140,7 +141,7 @@ def _endpoint_settings(endpoints: EndpointPorts) -> tuple[str, ...]:
 
 def _parted(setting: str) -> tuple[str, str]:
     name, _, value = setting.partition("=")
-    return name.strip().lower(), value.strip()
+    return name.strip().lower(), value.strip(BLANKS)
 
 
 def last_settings(settings: Sequence[str]) -> dict[str, str]:

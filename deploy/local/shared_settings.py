@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.acl.rules import Account, CommandCatalogue, RuleError
 from node.acl.user_lines import with_hashes
+from node.config.config_file import split_rules
 from node.config.redis_conf import BY_ANY_NAME
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ def key_of(setting: str) -> str:
     name, _, value = setting.partition("=")
     name = name.strip().lower()
     if name == "user":
-        return USER + value.strip().partition(" ")[0]
+        return USER + "".join(split_rules(value)[:1])
     return BY_ANY_NAME[name].name if name in BY_ANY_NAME else name
 
 
@@ -50,7 +51,7 @@ def with_changes(before: Sequence[str], changes: Sequence[str]) -> tuple[str, ..
 
 def _changes_nothing(line: str, config: Config) -> bool:
     """Whether the line describes `default` as it is anyway. Redis's CONFIG REWRITE writes such a line."""
-    name, *rules = line.split()
+    name, *rules = split_rules(line)
     catalogue = CommandCatalogue((), lambda _: 0)
     usual = Account.default()
     try:

@@ -37,6 +37,7 @@ from node.acl.user_batch import WAITING, UserBatch
 from node.acl.user_lines import RULE_FOR_ABSENT, lines_by_name
 from node.acl.user_lists import all_users, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, requirepass_rules
+from node.config.config_file import split_rules
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
@@ -521,12 +522,12 @@ def _register_value(account: Account) -> str:
 def _rules_of(value: str) -> list[str]:
     """The rules in a register."""
     rules = []
-    for word in joined_selectors(value.split()):
+    for word in joined_selectors(split_rules(value)):
         if word.startswith(_LIMITED):
             own, *selectors = (
                 unquote(part, errors="surrogateescape") for part in word[len(_LIMITED) :].split(";")
             )
-            rules += [*own.split(), *map(as_selector, selectors)]
+            rules += [*split_rules(own), *map(as_selector, selectors)]
         else:
             rules.append(word)
     return rules

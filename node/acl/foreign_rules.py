@@ -9,6 +9,7 @@ import re
 from typing import Final, NamedTuple
 
 from node.acl.rules import Account, CommandCatalogue, RuleError, joined_selectors
+from node.config.config_file import split_rules
 
 _WITHOUT_CHANNEL_RULES: Final = re.compile(r"[0-5]\.|6\.0\.")
 
@@ -44,7 +45,7 @@ def translate(rules: str, catalogue: CommandCatalogue, redis_version: str) -> Tr
         found = []
         for word in words:
             if word.startswith("(") and word.endswith(")"):
-                found.append(f"({' '.join(kept(word[1:-1].split()))})")
+                found.append(f"({' '.join(kept(split_rules(word[1:-1])))})")
             elif word.startswith(("+", "-")) and not _is_known(word, catalogue):
                 lacking.extend([word] * word.startswith("+"))
             elif word != "alldbs":  # the default
@@ -53,7 +54,7 @@ def translate(rules: str, catalogue: CommandCatalogue, redis_version: str) -> Tr
 
     try:
         # Without `reset`, a password or a permission that the source has revoked would stay.
-        words = ["reset", *kept(joined_selectors(rules.split()))]
+        words = ["reset", *kept(joined_selectors(split_rules(rules)))]
         if _WITHOUT_CHANNEL_RULES.match(redis_version):
             words.append("allchannels")
         Account("").changed(words, catalogue)

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from client.resp import as_bytes
-from node.config.config_file import split_words
+from node.config.config_file import BLANKS, split_rules, split_words
 from node.config.config_text import quote
 from node.engine.requests.acl import Selector
 
@@ -262,7 +262,9 @@ class Permissions:
 
     def describe(self) -> str:
         """The rules that rebuild these permissions from scratch."""
-        channels = self.channel_rules if self.all_channels else f"resetchannels {self.channel_rules}".rstrip()
+        channels = (
+            self.channel_rules if self.all_channels else f"resetchannels {self.channel_rules}".rstrip(" ")
+        )
         # `alldbs` is the default. Leaving it out keeps the line readable for Redis and for older versions.
         databases = "" if self.databases is None else self.database_rules or "resetdbs"
         return " ".join(part for part in (self.key_rules, channels, databases, self.command_rules) if part)
@@ -379,7 +381,9 @@ class Account:
 
 def as_selector(rules: str) -> str:
     """Quotes the rules that `_words_between` would change, or at which `joined_selectors` would stop."""
-    words = (quote(each) if each.endswith(")") or {'"', "'"} & set(each) else each for each in rules.split())
+    words = (
+        quote(each) if each.endswith(")") or {'"', "'"} & set(each) else each for each in split_rules(rules)
+    )
     return f"({' '.join(words)})"
 
 
@@ -411,7 +415,7 @@ def joined_selectors(rules: Sequence[str]) -> list[str]:
 
 def has_blanks(word: str) -> bool:
     """Whether a name contains whitespace or NUL, which a line of rules cannot hold."""
-    return any(char.isspace() or char == "\0" for char in word)
+    return any(char in BLANKS or char == "\0" for char in word)
 
 
 def _words_between(text: str) -> Iterator[str]:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from client.login import MEMBER_USER
 from client.resp import as_bytes
 from node.acl.rules import Account, CommandCatalogue, RuleError, joined_selectors, password_digest
-from node.config.config_file import ConfigFile, UnreadableFile
+from node.config.config_file import ConfigFile, UnreadableFile, split_rules, without_blanks
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -27,9 +27,12 @@ OF_SHARDS: Final = ("relay", "invalidated", "ft._shard")
 def read_aclfile(file: Path) -> Sequence[str]:
     """Its lines. Raises RuleError."""
     try:
-        return ConfigFile.read(file).lines
+        lines = ConfigFile.read(file).lines
     except UnreadableFile as reason:
         raise RuleError(f"Error loading ACLs, opening file {reason}") from None
+
+    # Redis splits these lines only at spaces, so a password may have a tab inside.
+    return [" ".join(without_blanks(word.strip("\t\r")) for word in line.split(" ")) for line in lines]
 
 
 def read_users(
@@ -48,7 +51,7 @@ def read_users(
     found: dict[str, Account] = {}
     problems: list[str] = []
     for number, line in enumerate(lines, start=1):
-        words = RULE_FOR_ABSENT.sub("", line).split()
+        words = split_rules(RULE_FOR_ABSENT.sub("", line))
         if not words or words[0].startswith("#"):
             continue
         if len(words) < 2 or words[0] != "user":
@@ -79,7 +82,7 @@ def read_users(
 
 def with_hashes(line: str) -> str:
     """`NAME RULES...` with `#HASH` for each `>PASSWORD`, and `!HASH` for each `<PASSWORD`."""
-    name, *rules = line.split() or [""]
+    name, *rules = split_rules(line) or [""]
     marks = {">": "#", "<": "!"}
     hashed = (
         marks[rule[0]] + password_digest(as_bytes(rule[1:])) if rule[0] in marks else rule for rule in rules
@@ -91,6 +94,6 @@ def lines_by_name(lines: Iterable[str]) -> dict[str, str]:
     """The lines of the clients' users, with hashed passwords."""
     return {
         words[1]: f"user {with_hashes(' '.join(words[1:]))}"
-        for words in map(str.split, lines)
+        for words in map(split_rules, lines)
         if len(words) > 1 and words[0] == "user" and words[1] != MEMBER_USER
     }

@@ -36,7 +36,7 @@ from node.acl.user_batch import WAITING
 from node.acl.user_lines import OF_SHARDS, lines_by_name, read_aclfile, read_users
 from node.acl.users_record import UsersRecord, read_users_record, write_users_record
 from node.config.config import ConfigError
-from node.config.config_file import ConfigFile, UnreadableFile
+from node.config.config_file import ConfigFile, UnreadableFile, split_rules
 from node.config.rate_limits import RATE_LIMITS, read_limits, unknown_user_warnings
 from node.config.siblings import Siblings
 from node.engine.requests.acl import User
@@ -580,13 +580,12 @@ class Users:
         file = self._file
         assert file is not None
         for name in self.accounts:
-            # The reader drops byte-order marks.
-            if not self._fits_a_line(name) or "\ufeff" in self._describe(name):
+            if not self._fits_a_line(name):
                 raise OSError(errno.EILSEQ, f"an aclfile cannot hold the user {name!r}", str(file))
 
         lines = [self._for_file(line) for line in self.lines()]
         if self.siblings is not None and self._own_login is not None:  # the file may go back to a Redis
-            lines = [line for line in lines if line.split()[1] != MEMBER_USER]
+            lines = [line for line in lines if split_rules(line)[1] != MEMBER_USER]
         ConfigFile(file, ()).write(lines)
         self.record_file(lines)
 
@@ -621,7 +620,7 @@ class Users:
         # A copy of an included line would override a later edit of that.
         lines = [line for line in self.lines() if line not in self._as_included]
         if self._own_login is not None and MEMBER_USER not in self.configured:  # `masterauth` defines it
-            lines = [line for line in lines if line.split()[1] != MEMBER_USER]
+            lines = [line for line in lines if split_rules(line)[1] != MEMBER_USER]
         password = self._config.text("requirepass")
         is_included = DEFAULT in self._config.included_users
         if not is_included:  # an untouched `default` would override a password that an included file gets
@@ -658,7 +657,7 @@ class Users:
 
     def _set_requirepass(self) -> None:
         self._requirepass_changed = True
-        self._as_included = {line for line in self._as_included if line.split()[1] != DEFAULT}
+        self._as_included = {line for line in self._as_included if split_rules(line)[1] != DEFAULT}
         self._require_password()
 
     def _require_password(self) -> None:
@@ -676,12 +675,12 @@ class Users:
         except UnreadableFile as reason:
             raise ConfigError(str(reason)) from None
         own = self._for_file(self._describe(DEFAULT))
-        wanted = [own if line.split()[:2] == ["user", DEFAULT] else line for line in saved.lines]
+        wanted = [own if split_rules(line)[:2] == ["user", DEFAULT] else line for line in saved.lines]
         if wanted != list(saved.lines):
             ConfigFile(file, ()).write(wanted)
         try:
             if (loaded := self.loaded_by_all()) is not None:
-                self.record_file([own if line.split()[1] == DEFAULT else line for line in loaded])
+                self.record_file([own if split_rules(line)[1] == DEFAULT else line for line in loaded])
         except RuleError as reason:
             raise ConfigError(str(reason)) from None
         self._requirepass_changed = False

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import difflib
 import glob
-import hashlib
 import logging
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -24,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
-from node.config.config_file import ConfigFile, UnreadableFile, split_words
+from node.config.config_file import ConfigFile, UnreadableFile, split_rules, split_words, without_blanks
 from node.config.config_text import parameter_line, user_line
 from node.config.namespace_definitions import replaced_names
 from node.config.parameter_kinds import (
@@ -133,6 +132,8 @@ class Config:
         self._replaced_users: list[str] = []  # whose included line the file itself replaces
         self._users_changed = False
         self.like_redis = False  # uses Redis's defaults, and paths are relative to `dir`
+        self._started_in = Path()  # where the file was first read, if the process changes into `dir`
+        self._include_from = Path()  # where Redis would be by now: it changes into each `dir` at that line
         self._modules: list[str] = []  # the paths in `loadmodule` lines
 
     @classmethod
@@ -161,10 +162,11 @@ class Config:
         like_redis = defaults != "grapevine"
         config = cls(file.absolute() if file is not None and like_redis else file)
         config.like_redis = like_redis
+        config._started_in = Path.cwd() if like_redis else Path()
         problems: dict[str, str] = {}
         if file is not None:
             config._load_file(file, problems)
-        config._load_lines(piped.splitlines(), "standard input", problems, 0)
+        config._load_lines(piped.split("\n"), "standard input", problems, 0)
         in_files, config.user_lines = config.user_lines, []
         included, config.included_users = config.included_users, {}
         for words in directives:
@@ -173,14 +175,14 @@ class Config:
                 config.on_command_line.add(parameter.name)
         for setting in settings:
             name, equals, value = setting.partition("=")
-            if name == "user" and value.split():
+            if name == "user" and split_rules(value):
                 config.user_lines.append(value)
             elif equals:
                 config._load_value(name.strip(), value, f"--set {setting}", problems)
             else:
                 problems[setting] = f"--set {setting}: write it as name=value"
         # The command line's last definition of a user wins.
-        given = {line.split()[0]: line for line in config.user_lines if line.split()}
+        given = {words[0]: line for line in config.user_lines if (words := split_rules(line))}
         config.user_lines = [line for line in in_files if line.partition(" ")[0] not in given]
         config.user_lines += given.values()
         config.typed_users, config.included_users = given, included
@@ -305,7 +307,7 @@ class Config:
         """The names of the users in the files that `file` includes, read anew."""
         assert self.file is not None
         reader = Config()
-        reader.like_redis = self.like_redis
+        reader._include_from = self._started_in
         reader._load_file(self.file, {})
         return set(reader.included_users)
 
@@ -520,7 +522,7 @@ class Config:
         if self._users_changed:
             # Each `user` line of the file goes, unless the user still exists.
             users = {name: "" for line in file.lines if (name := _user_of(line))}
-            users |= {line.split()[0]: line for line in self.user_lines}
+            users |= {split_rules(line)[0]: line for line in self.user_lines}
         file.write(self.updated(file.lines, self._changed, users, mark=REWRITE_MARK))
         for name in self._changed:
             self._in_file.pop(name, None)
@@ -541,7 +543,7 @@ class Config:
             ConfigError: a value would not be read back as it is.
         """
         missing = set(names)
-        includes = any(line.lower().split()[:1] == ["include"] for line in old)
+        includes = any(_words_or_none(line.lower())[:1] == ["include"] for line in old)
         if not self._values["replicaof"] and not includes:  # a primary has no such line, as with Redis
             missing.discard("replicaof")
         lines: list[str] = []
@@ -613,23 +615,24 @@ class Config:
         elif name in DIRECTIVES:
             problems[where] = f"{where}: {describe_unknown(words[0])}"
         elif not values and name != "save":  # a bare `save` removes the rules, as in Redis
-            problems[where] = f"{where}: '{words[0]}' has no value"
+            problems[where] = f"{where}: {words[0]!r} has no value"
         elif name == "user":
             self._load_user(values, depth)
         elif name != "include":
             kind = BY_ANY_NAME[name].kind if name in BY_ANY_NAME else Kind()
             self._load_value(words[0], kind.join(values), where, problems, in_file=True)
+            if name == "dir":
+                self._include_from /= self.text("dir")
         elif depth == _INCLUDES_DEEP:
             problems[where] = f"{where}: {depth} files include one another: is it a circle?"
         else:
             for value in values:
-                pattern = str(Path(self.text("dir"), value)) if self.like_redis else value
-                for each in sorted(glob.glob(pattern)) if glob.has_magic(pattern) else [pattern]:
-                    self._load_file(Path(each), problems, depth + 1)
+                for file in _included(value, self._include_from):
+                    self._load_file(file, problems, depth + 1)
 
     def _load_user(self, words: Sequence[str], depth: int) -> None:
         """A file's own line for a user replaces that of a file which it has included before."""
-        name, line = words[0], " ".join([words[0], *map(_without_blanks, words[1:])])
+        name, line = words[0], " ".join([words[0], *map(without_blanks, words[1:])])
         if depth:
             self.included_users[name] = line
         elif self.included_users.get(name) in self.user_lines:
@@ -691,6 +694,14 @@ def _refusing(name: str) -> Iterator[None]:
         raise SetError(name, str(reason)) from reason
 
 
+def _included(pattern: str, directory: Path) -> list[Path]:
+    """The files that an `include` names. As in Redis, a pattern may match nothing, or directories too."""
+    if not glob.has_magic(pattern):
+        return [directory / pattern]
+    names = glob.glob(pattern.replace("[^", "[!"), root_dir=directory)  # C reads both as a negation
+    return [directory / name for name in sorted(names) if not (directory / name).is_dir()]
+
+
 def _words(line: str) -> list[str]:
     """The words of a line.
 
@@ -723,21 +734,13 @@ def _user_of(line: str) -> str | None:
     return words[1].partition(" ")[0] if len(words) > 1 and words[0].lower() == "user" else None
 
 
-def _without_blanks(rule: str) -> str:
-    """A password with blanks becomes its hash, because blanks separate the rules of a user."""
-    if rule[:1] not in (">", "<") or rule.split() == [rule]:
-        return rule
-    digest = hashlib.sha256(rule[1:].encode("utf-8", "surrogateescape")).hexdigest()
-    return ("#" if rule[0] == ">" else "!") + digest
-
-
 def describe_unknown(name: str) -> str:
     """Says that no parameter has this name, and suggests a similar one."""
     why = DIRECTIVES.get(name.lower())
     if why is not None:
         return f"'{name}' is not possible here: {why}"
     close = difflib.get_close_matches(name.lower(), BY_ANY_NAME, n=1)
-    return f"there is no parameter '{name}'" + (f"; did you mean '{close[0]}'?" if close else "")
+    return f"there is no parameter {name!r}" + (f"; did you mean '{close[0]}'?" if close else "")
 
 
 def _beyond_bind(member_bind: str, bind: str) -> list[str]:

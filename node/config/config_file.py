@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import codecs
 import errno
+import hashlib
 import os
 import re
 import shutil
@@ -19,6 +20,9 @@ from typing import Final
 from node.config.system_call_filter import chown
 
 _FILE_BYTES_MAX: Final = 1 << 20  # a configuration file of more than 1 MB is some other file
+# White space as Redis knows it. Python's methods of `str` also take a no-break space and its like for that.
+BLANKS: Final = " \t\n\r\v\f"
+_WORD_ENDS: Final = " \t\n\r"
 _MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
@@ -95,7 +99,7 @@ def read_password_file(path: Path) -> str:
     Raises:
         OSError: as `read_typed`, and for a password that a parameter cannot hold.
     """
-    password = read_typed(path).strip()
+    password = read_typed(path).strip(BLANKS)
     if any("\udc80" <= char <= "\udcff" for char in password):
         raise OSError(errno.EILSEQ, "not UTF-8 or UTF-16 text: save it as UTF-8", str(path))
     return password
@@ -121,8 +125,8 @@ def _decode(path: Path) -> tuple[str, bytes, str]:
         raise not_text(f"not {encoding.upper()} text (byte {reason.start})") from None
     if "\0" in text:
         raise not_text("not a text file: it holds zeros")
-    # Concatenated files can have byte-order marks in the middle.
-    return text.replace("\ufeff", ""), mark, encoding
+    # Concatenated files have byte-order marks at the start of a line. Elsewhere one may be in a password.
+    return re.sub(r"(?<![^\r\n])\ufeff+", "", text), mark, encoding
 
 
 def replace_file(path: Path, data: bytes) -> None:
@@ -160,6 +164,19 @@ def _dress_as(path: Path, fresh: Path) -> None:
     shutil.copymode(path, fresh)
 
 
+def split_rules(line: str) -> list[str]:
+    """Splits a user's name and rules, which have no quotes, at BLANKS."""
+    return re.findall(r"\S+", line, re.ASCII)
+
+
+def without_blanks(rule: str) -> str:
+    """A password with blanks becomes its hash, because blanks separate the rules of a user."""
+    if rule[:1] not in (">", "<") or set(rule).isdisjoint(BLANKS):
+        return rule
+    digest = hashlib.sha256(rule[1:].encode("utf-8", "surrogateescape")).hexdigest()
+    return ("#" if rule[0] == ">" else "!") + digest
+
+
 def split_words(line: str) -> list[str]:
     """Splits a line of a configuration file into words. Comments and blank lines have none.
 
@@ -186,7 +203,7 @@ def _split(line: str, decode: Callable[[bytes], str]) -> list[str]:
     words: list[str] = []
     at = 0
     while True:
-        while at < len(line) and line[at].isspace():
+        while at < len(line) and line[at] in BLANKS:
             at += 1
         if at >= len(line) or (line[at] == "#" and not words):
             return words
@@ -204,15 +221,16 @@ _LONE_BYTE: Final = re.compile(r"\\X([89a][0-9a-f])")
 
 def _word(line: str, at: int, decode: Callable[[bytes], str]) -> tuple[str, int]:
     out: list[str] = []
-    while at < len(line) and not line[at].isspace():
+    while at < len(line) and line[at] not in _WORD_ENDS:
         char = line[at]
         if char not in "\"'":
             out.append(char)
             at += 1
             continue
         at = _quoted(line, at, out, decode)
-        if at < len(line) and not line[at].isspace():
+        if at < len(line) and line[at] not in BLANKS:
             raise ValueError("text follows a closing quote")
+        break
     return "".join(out), at
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.config.config_file import ESCAPES, LONE_BYTES
+from node.config.config_file import ESCAPES, LONE_BYTES, split_rules
 
 _ESCAPE_OF: Final = {char: letter for letter, char in ESCAPES.items()} | {'"': '"', "\\": "\\"}
 
@@ -26,7 +26,7 @@ def parameter_line(name: str, text: str, *, one_word: bool = True) -> str:
 
 def user_line(user: str) -> str:
     """The line that defines a user. `user`: its name and its rules, separated by spaces."""
-    return " ".join(["user", *map(as_word, user.split())])
+    return " ".join(["user", *map(as_word, split_rules(user))])
 
 
 def as_word(text: str) -> str:

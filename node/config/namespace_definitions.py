@@ -141,7 +141,8 @@ def _parts(text: str) -> list[str]:
 
 def _words(part: str) -> list[str]:
     try:
-        return split_words(part) if '"' in part or "'" in part else part.split()  # which is much faster
+        is_plain = part.isprintable() and '"' not in part and "'" not in part
+        return part.split() if is_plain else split_words(part)  # the former is much faster
     except ValueError as reason:
         raise BadValue(str(reason)) from None
 

@@ -158,12 +158,14 @@ class YesNo(Kind):
 
 
 @dataclass(frozen=True, slots=True)
-class Measures(YesNo):
-    """Redis 8 may name some of `cpu`, `net` and `mem` instead of `yes`. Any of them turns on all."""
+class YesOrVariants(YesNo):
+    """Redis or Valkey may name some of these variants instead of `yes`. Here they all mean `yes`."""
+
+    variants: tuple[str, ...] = ()
 
     def parse(self, text: str, before: Value, /) -> Value:
         words = set(text.lower().split())
-        return True if words and words <= {"cpu", "net", "mem"} else YesNo.parse(self, text, before)
+        return True if words and words <= set(self.variants) else YesNo.parse(self, text, before)
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,6 @@ from node.config.parameter_kinds import (
     Integer,
     Kind,
     Limits,
-    Measures,
     Memory,
     MemoryOrAuto,
     MemoryOrPercent,
@@ -37,13 +36,14 @@ from node.config.parameter_kinds import (
     Unsupported,
     Value,
     YesNo,
+    YesOrVariants,
     parse_memory,
 )
 
 # Re-exported: callers may import these from either module.
 __all__ = [
     "INT32_MAX", "INT64_DIGITS", "INT64_MAX", "BadSize", "BadValue", "Choice", "HostAndPort", "Integer",
-    "Kind", "Limits", "Measures", "Memory", "MemoryOrAuto", "MemoryOrPercent", "NamePairs", "Only",
+    "Kind", "Limits", "Memory", "MemoryOrAuto", "MemoryOrPercent", "NamePairs", "Only",
     "OutputLimit", "OutputLimits", "Parameter", "Percentiles", "Unsupported", "Value", "YesNo",
     "parse_memory",
 ]  # fmt: skip
@@ -372,7 +372,7 @@ MONITORING_PARAMETERS = (
         doc="Percentiles that INFO latencystats shows, separated by spaces. Each is accurate to 12.5%.",
     ),
     Parameter(
-        "cluster-slot-stats-enabled", Measures(), False, compared=False,
+        "cluster-slot-stats-enabled", YesOrVariants(("cpu", "net", "mem")), False, compared=False,
         doc="Measure CPU time and network traffic per slot, for CLUSTER SLOT-STATS. Each command is then"
         " timed separately, which costs a few percent of throughput.",
     ),

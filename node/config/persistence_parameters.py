@@ -15,6 +15,7 @@ from node.config.parameter_kinds import (
     Parameter,
     Value,
     YesNo,
+    YesOrVariants,
 )
 
 _YES_NO: Final = YesNo()
@@ -67,8 +68,8 @@ PERSISTENCE_PARAMETERS: Final = (
         " Reads continue.",
     ),
     Parameter(
-        "rdbcompression", _YES_NO, True,
-        doc="Compress long strings in snapshots (LZF).",
+        "rdbcompression", YesOrVariants(("lzf", "lz4", "zstd")), True,
+        doc="Compress long strings in snapshots (LZF). Valkey's names of codecs mean `yes`.",
     ),
     Parameter(
         "rdb-dialect", Choice(("redis", "valkey")), "redis", grapevine_only=True,

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.login import MEMBER_USER
+from node.config.config_file import split_rules
 from node.config.parameter_kinds import BadValue, Kind, Value
 
 RATE_LIMITS: Final = "user-rate-limits"
@@ -23,7 +24,7 @@ def read_limits(text: str) -> dict[str, int]:
         BadValue: the text says how to write it.
     """
     limits: dict[str, int] = {}
-    for word in text.split():
+    for word in split_rules(text):
         found = _LIMIT.fullmatch(word)
         if found is None or _JOINED.search(word):
             raise BadValue(

@@ -34,6 +34,7 @@ from node.config.parameter_kinds import (
     Integer,
     Kind,
     Memory,
+    MemoryOrPercent,
     Only,
     Parameter,
     Value,
@@ -64,6 +65,8 @@ _TEXT: Final = Kind()
 _COUNT: Final = Integer(0, INT32_MAX)
 _LONG: Final = Integer(0, INT64_MAX)
 _MEMORY: Final = Memory(0)
+# Valkey names a codec, and Redis a level of Zstandard.
+_CODEC: Final = Choice(("no", "yes", "lz4", "zstd"), {"0": "no"} | {str(n): "zstd" for n in range(1, 23)})
 _GUARD: Final = Choice(("no", "local", "yes"))
 
 
@@ -111,6 +114,7 @@ NEWER_MOOT: Final = (
         ("min-string-size-avoid-copy-reply", _MEMORY, 16384),
         ("min-string-size-avoid-copy-reply-threaded", _MEMORY, 65536),
         ("vset-force-single-threaded-execution", _YES_NO, False),
+        ("priority-preemptive-poll-interval-us", _COUNT, 2000),
     ),
     _moot(
         "Failovers and slot migrations have their own limits, cluster state is always saved before it counts,"
@@ -129,7 +133,30 @@ NEWER_MOOT: Final = (
         ("repl-rdb-channel", _YES_NO, False),
         ("replica-full-sync-buffer-limit", _MEMORY, 0),
     ),
+    _moot(
+        "No snapshot forks.",
+        ("forkless-infrastructure-enabled", _YES_NO, False),
+        ("forkless-policy", Choice(("require-fork", "prefer-forkless")), "prefer-forkless"),
+    ),
+    _moot(
+        "Hashes share no field names, and a bitmap is always a string.",
+        ("hash-min-template-entries", _LONG, 0),
+        ("hash-max-template-entries", _LONG, 0),
+        ("hash-rdb-load-min-template-entries", _LONG, 0),
+        ("hash-rdb-load-max-template-entries", _LONG, 0),
+        ("hash-rdb-load-template-disassembly-threshold", _LONG, 0),
+        ("bitmap-default-roaring", _YES_NO, False),
+    ),
+    _moot(
+        "These serve the BACKUP command of Redis. Use `grapevine backup`.",
+        ("backupdirname", _TEXT, "backupdir"),
+        ("backup-sealed-ttl", _LONG, 0),
+    ),
     _moot("Changed certificates are always reloaded.", ("tls-auto-reload-interval", _COUNT, 0)),
+    _moot(
+        "A snapshot of any newer version loads, unless it has an unknown type.",
+        ("rdb-version-check", Choice(("strict", "relaxed")), "relaxed"),
+    ),
     _moot("The node always answers as Redis.", ("extended-redis-compatibility", _YES_NO, False)),
     _moot(
         "There are no arrays and no RDMA.",
@@ -170,9 +197,18 @@ NEWER_IGNORED: Final = (
         ("log-timestamp-format", Choice(("legacy", "iso8601", "milliseconds")), "legacy"),
     ),
     _moot(
-        "A snapshot of an unknown version is refused.",
-        ("rdb-version-check", Choice(("strict", "relaxed")), "strict"),
+        "The replication stream is not compressed.",
+        ("repl-compression", _CODEC, "no"),
+        ("repl-compression-max-latency", _COUNT, 100),
     ),
+    _moot(
+        "HOTKEYS has the form of Redis, which takes its options as arguments.",
+        ("hotkeys-top-k", Integer(0, 1000), 0),
+        ("hotkeys-sampling-percentage", Integer(1, 100), 1),
+        ("hotkeys-window-seconds", Integer(1, 300), 1),
+    ),
+    _moot("The cache of scripts has fixed limits.", ("maxmemory-scripts", MemoryOrPercent(), 0)),
+    _moot("Among replicas the one with the newest data is elected.", ("cluster-replica-priority", _COUNT, 0)),
 )
 NEWER_NOT_THERE: Final = (
     _not_there(
@@ -181,6 +217,13 @@ NEWER_NOT_THERE: Final = (
         ("cluster-announce-client-ipv6", "", OWN_VALUE),
         ("cluster-announce-client-port", "0", OWN_VALUE),
         ("cluster-announce-client-tls-port", "0", OWN_VALUE),
+    ),
+    _not_there("load such a file with grapevine restore", ("preload-file", "", OWN_VALUE)),
+    _not_there(
+        "a process has one certificate: use tls-cert-file and tls-key-file",
+        ("tls-alt-cert-file", "", LOCAL_FILE),
+        ("tls-alt-key-file", "", LOCAL_FILE),
+        ("tls-alt-key-file-pass", "", LOCAL_FILE),
     ),
     _not_there(
         "clients cannot connect by RDMA or Gopher", ("rdma-port", "0", OWN_VALUE), ("gopher-enabled", "no")

@@ -28,6 +28,7 @@ from node.acl.rules import RuleError, password_digest
 from node.acl.user_lines import lines_by_name, read_aclfile
 from node.acl.users import DEFAULT
 from node.acl.users_record import UsersRecord, read_users_record, write_users_record
+from node.config.config_file import split_rules
 from router.conf_record import read_conf_record
 
 if TYPE_CHECKING:
@@ -112,7 +113,7 @@ class UserEdits:
     def contradict(self, state: SavedState) -> bool:
         """Whether a member with this state would ignore an edit, or the demand for a password."""
         decided = decided_users(state)
-        is_open = "nopass" in decided.get(DEFAULT, "").split()
+        is_open = "nopass" in split_rules(decided.get(DEFAULT, ""))
         return not self.names.isdisjoint(decided) or (is_open and self._is_named and bool(self._password))
 
     async def hold(self, node: Address) -> None:
@@ -140,7 +141,7 @@ class UserEdits:
 
         if self._sets_password() and (self.has_new_password or self._is_named):
             await require_password(members, WantedPassword(self._password, self.has_new_password, replaces))
-        elif self.has_new_password and "nopass" in self._wanted[DEFAULT].split():
+        elif self.has_new_password and "nopass" in split_rules(self._wanted[DEFAULT]):
             await call_ok(node, "ACL", "SETUSER", DEFAULT, "nopass", timeout_ms=DECIDE_MS)
 
     def _sets_password(self) -> bool:
@@ -152,11 +153,13 @@ class UserEdits:
         if name not in self._wanted:
             return ["DELUSER", name]
 
-        rules = self._wanted[name].split()[1:]
+        rules = split_rules(self._wanted[name])[1:]
         lines = (each.applied.get(DEFAULT, "") for each in (self._last, self._now))
         is_about_login = any(map(keeps_out, lines)) and self._may_change_login
         if name == DEFAULT and not is_about_login:
-            login = (each for each in present[name].split() if each in ("off", "nopass") or each[0] == "#")
+            login = (
+                each for each in split_rules(present[name]) if each in ("off", "nopass") or each[0] == "#"
+            )
             rules += ["resetpass", *login]
         return ["SETUSER", name, "reset", *rules]
 
@@ -268,4 +271,4 @@ def _read(aclfile: str) -> Sequence[str]:
 
 
 def _passwords_in(line: str) -> list[str]:
-    return [word for word in line.split() if word.startswith("#")]
+    return [word for word in split_rules(line) if word.startswith("#")]

@@ -12,8 +12,8 @@ from client.login import MEMBER_USER
 from deploy.local.access.password import password_settings, shared_config
 from deploy.local.shared_settings import USER, by_key, with_changes
 from node.acl.rules import Account, CommandCatalogue, RuleError
-from node.acl.user_lines import OF_SHARDS, lines_by_name, read_users
-from node.config.config_file import ConfigFile, UnreadableFile
+from node.acl.user_lines import OF_SHARDS, lines_by_name, read_aclfile, read_users
+from node.config.config_file import split_rules
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -26,7 +26,7 @@ async def users_at(address: Address) -> dict[str, str]:
     reply = await call_ok(address, "ACL", "LIST")
     assert isinstance(reply, list)
     lines = [each.decode(errors="surrogateescape") for each in reply if isinstance(each, bytes)]
-    users = {line.split()[1]: line.removeprefix("user ") for line in lines}
+    users = {split_rules(line)[1]: line.removeprefix("user ") for line in lines}
     users.pop(MEMBER_USER, None)
     return users
 
@@ -34,10 +34,10 @@ async def users_at(address: Address) -> dict[str, str]:
 def default_in(aclfile: str) -> str | None:
     """The line of the user `default`, or ''. None if the file cannot be read, which the processes report."""
     try:
-        lines = ConfigFile.read(Path(aclfile)).lines
-    except UnreadableFile:
+        lines = read_aclfile(Path(aclfile))
+    except RuleError:
         return None
-    return next((line for line in lines if line.split()[:2] == ["user", "default"]), "")
+    return next((line for line in lines if split_rules(line)[:2] == ["user", "default"]), "")
 
 
 def config_of_members(plan: ClusterPlan, *changes: str) -> Config:
@@ -47,7 +47,7 @@ def config_of_members(plan: ClusterPlan, *changes: str) -> Config:
 
 def keeps_out(rules: str) -> bool:
     """Whether a user with these rules is off, or needs a password. The last rule of each kind counts."""
-    words = rules.lower().split()
+    words = split_rules(rules.lower())
     switches = [each for each in words if each in ("on", "off", "reset")]
     passwords = [each for each in words if each in ("nopass", "resetpass", "reset") or each[0] in ">#"]
     return bool(words) and (switches[-1:], passwords[-1:]) != (["on"], ["nopass"])

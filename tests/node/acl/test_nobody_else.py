@@ -188,7 +188,7 @@ def test_a_rewrite_is_refused_while_a_deleted_user_would_return(write):
     node.config.rewrite()
 
 
-@pytest.mark.parametrize(("name", "rule"), [("", "on"), ("app", "+select|0 nopass"), ("app", "~\ufeff*")])
+@pytest.mark.parametrize(("name", "rule"), [("", "on"), ("app", "+select|0 nopass")])
 def test_a_user_that_would_be_read_back_as_another_is_not_saved(write, name, rule):
     acl = write("acl")
     node = Ours(f"aclfile={acl}")

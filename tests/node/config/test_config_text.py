@@ -124,11 +124,8 @@ def test_users_of_any_bytes_are_the_same_after_a_restart(values, in_aclfile):
                 node.call(b"ACL", b"SETUSER", b"u" + value, rule)
                 node.call(b"ACL", b"SETUSER", b"all", rule)
         reply = node.call(b"ACL", b"SAVE") if in_aclfile else node.call(b"CONFIG", b"REWRITE")
-        if in_aclfile and "\ufeff" in "".join(node.users.lines()):
-            assert b"cannot hold" in reply
-        else:
-            assert reply == OK
-            assert Ours(file=file).users.lines() == node.users.lines()
+        assert reply == OK
+        assert Ours(file=file).users.lines() == node.users.lines()
 
 
 def test_a_rewrite_saves_changes_of_included_users_and_copies_no_others(tmp_path):

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from deploy.local.shared_settings import settings_of
 from node.acl.users import Users
 from node.config.config import Config, ConfigError, SetError
 from node.config.module_parameters import MODULE_PARAMETERS
@@ -259,6 +260,107 @@ def test_many_problems_are_told_together_and_not_all(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         Config.load(file)
     assert str(caught.value).splitlines()[-1] == "and 30 more"
+
+
+@needs("redis-8")
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "include conf.d/*.conf",
+        "include conf.d/a.conf",
+        "include conf.d/*",
+        "include conf.d/[^a].conf",
+        "include nothing/*.conf",
+        "dir conf.d\ninclude b.conf",
+        "dir conf.d\ndir inner\ninclude *.conf",
+        "include conf.d/inner/moves.inc\ninclude a.conf",
+    ],
+)
+def test_an_include_finds_the_files_that_redis_finds(lines: str, tmp_path: Path) -> None:
+    directory = tmp_path / "data[1]"
+    (directory / "conf.d/inner").mkdir(parents=True)
+    for number, name in enumerate(("a", "b", "inner/c"), start=100):
+        (directory / f"conf.d/{name}.conf").write_text(f"timeout {number}\n")
+    (directory / "conf.d/inner/moves.inc").write_text("dir conf.d\n")
+
+    with peer_at(tmp_path, "redis-8", f"dir {directory.name}\n{lines}") as client:
+        assert Config.load(tmp_path / "redis.conf").show("timeout") == client.config_get("timeout")["timeout"]
+
+
+def test_included_users_are_found_again_from_within_dir(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/users.inc").write_text("user app off\n")
+    (tmp_path / "redis.conf").write_text("dir data\ninclude users.inc\n")
+    monkeypatch.chdir(tmp_path)
+    config = Config.load(Path("redis.conf"), defaults="redis")
+
+    monkeypatch.chdir("data")
+    assert config.users_included_now() == {"app"}
+
+
+@needs("redis-8")
+@pytest.mark.parametrize("source", ["file", "aclfile", "piped", "launcher", "rewritten"])
+def test_words_end_where_redis_ends_them(source: str, tmp_path: Path) -> None:
+    odd = "\xa0\x1c\x1f\x85\u2003\u2028\u3000\ufeff"
+    passwords = [f"a{char}b{char}" for char in odd + "\v\f" + "\t" * (source == "aclfile")]
+    users = f"user n{odd} on {' '.join(f'>{each}' for each in passwords)} ~k{odd} (&c{odd} +publish) +get\n"
+    (tmp_path / "users.acl").write_text(users, "utf-8")
+    text = f"masterauth a{odd}\v\fb{odd}\n" + (
+        f"aclfile {tmp_path}/users.acl" if source == "aclfile" else users
+    )
+
+    with peer_at(tmp_path, "redis-8", text) as client:
+        password = client.config_get("masterauth")["masterauth"]
+        theirs = client.execute_command("ACL", "GETUSER", f"n{odd}")
+
+    config = Config.load(None, piped=text) if source == "piped" else Config.load(tmp_path / "redis.conf")
+    if source == "launcher":
+        config = Config.load(None, settings_of(config))
+    if source == "rewritten":
+        config = Config.load(None, piped="\n".join(config.lines(["masterauth"])))
+    ours = Ours()
+    ours.users = Users(ours.engine, ours.pump, config, ours.users.log)
+
+    assert config.text("masterauth") == password
+    account = ours.users.accounts[f"n{odd}"]
+    assert list(account.passwords) == theirs["passwords"]
+    assert f" {theirs['keys']} " in account.describe()
+    assert f" &c{odd} " in account.describe()
+
+
+def test_the_lines_of_servers_newer_than_our_peers_are_read() -> None:
+    """Redis 8.10 and 8.12, and Valkey 9.2. The defaults ask for nothing, so nothing is said about them."""
+    defaults = """
+        backupdirname "backupdir"
+        backup-sealed-ttl 0
+        preload-file ""
+        hash-min-template-entries 0
+        hash-max-template-entries 0
+        hash-rdb-load-min-template-entries 0
+        hash-rdb-load-max-template-entries 0
+        hash-rdb-load-template-disassembly-threshold 0
+        bitmap-default-roaring no
+        repl-compression 0
+        repl-compression-max-latency 100
+        repl-compression no
+        repl-throttling-enabled no
+        forkless-infrastructure-enabled no
+        forkless-policy require-fork
+        priority-preemptive-poll-interval-us 2000
+        cluster-replica-priority 0
+        hotkeys-top-k 0
+        hotkeys-sampling-percentage 1
+        hotkeys-window-seconds 1
+        maxmemory-scripts 0
+        tls-alt-cert-file ""
+    """
+    for line in defaults.splitlines():
+        assert Config.load(None, piped=line).ignored() == []
+    assert Config.load(None, piped="rdbcompression lz4").flag("rdbcompression")
+    with pytest.raises(ConfigError, match="grapevine restore"):
+        Config.load(None, piped="preload-file rdb:/backups/dump.rdb")
 
 
 def test_files_include_others(tmp_path: Path) -> None:
