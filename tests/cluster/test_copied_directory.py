@@ -12,7 +12,7 @@ from chaos.launching import AttachedProcess
 from client.ports import BUS_OFFSET, free_ports
 from deploy.local.record import read_record
 from gossip.state import STATE_FILE, decode_state, encode_state
-from tests.cluster.local import HERE, grapevine, running_cluster
+from tests.cluster.local import HERE, bus_key_of, grapevine, running_cluster
 from tests.support.live_files import copy_files
 from tests.support.waiting import wait_until
 
@@ -35,8 +35,9 @@ def copy(live, tmp_path):
     return copy_files(live.directory, tmp_path / "copy")
 
 
-def start(stack, kind, directory, port):
+def start(stack, kind, directory, port, *more):
     words = [kind, *(["--cluster"] if kind == "node" else []), "--port", str(port), "--dir", str(directory)]
+    words += more
     child = AttachedProcess([sys.executable, "-m", "deploy.cli", *words], cwd=HERE, stderr=subprocess.PIPE)
     stack.enter_context(child)
     stack.callback(child.kill)
@@ -107,7 +108,9 @@ def test_a_stopped_member_may_move_and_then_its_old_directory_is_the_copy(live, 
     home = live.directory / f"node-{port}"
     wait_until(lambda: "fail" in nodes_line(live, member_id), "the member has gone")
     with ExitStack() as stack:
-        moved = start(stack, "node", copy_files(home, tmp_path / "moved"), moved_port)
+        moved = start(
+            stack, "node", copy_files(home, tmp_path / "moved"), moved_port, bus_key_of(live.directory)
+        )
         wait_until(lambda: f":{moved_port}@" in nodes_line(live, member_id), "the member has moved")
         assert_stops(start(stack, "node", home, port), moved_port)
         assert moved.poll() is None

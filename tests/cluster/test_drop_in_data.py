@@ -195,7 +195,7 @@ def test_a_directory_of_the_last_release_follows_the_same_rule(tmp_path):
 
         assert "--restore is not repeated" in server.cold_start(NEW)
         assert day_at(port) == "later"
-        assert day_in(dump.with_name("dump.rdb.set-aside")) == "fetched"
+        assert day_in(dump) == "later"
 
         server.run(NEW, "down")
         server.create(OLD)

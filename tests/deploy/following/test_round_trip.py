@@ -117,9 +117,13 @@ def move_in(operator, source, application, old):
     # The default port may be another test's. Naming a vacant one changes only the exit status.
     with vacant_port() as port:
         said = operator.run(f"{check} --port {port}", status=1)
-    advised = re.search(r"grapevine up --detach.*", said)[0]
-    assert f"--set spread-databases={old.cache_database} " in advised
+    assert re.search(rf"^ {old.cache_database} .* only with router-split-batches yes", said, re.MULTILINE)
+
+    # The cache sends batches, so the check does not advise to spread it. The owner chooses that.
+    advised = re.search(r"grapevine up --detach.*", said)[0].replace("--cluster-mode disabled", "--shards 3")
+    advised = advised.replace(" --set ", f" --set spread-databases={old.cache_database} --set ", 1)
     assert advised == up or source != Source()
+    advised += " --set router-split-batches=yes"
     if source.kind == "dump.rdb":
         application.stop()
         with redis.Redis(old.host, old.port, password=old.password) as client:
