@@ -315,8 +315,8 @@ class Router:
             yield "grapevine_sibling_ports", ",".join(map(str, self._siblings.ports))
         if self.config.flag("router-hide-cluster"):
             yield "grapevine_router_hides_cluster", 1
-        if bind := self.config.text("member-bind"):
-            yield "grapevine_member_bind", bind
+        if self.config.text("member-bind"):
+            yield "grapevine_member_bind", member_bind(self.config)
         yield from self.proxy.info_fields()
         yield from self.proxy.states.refusals.info_fields()
         yield from self._redirected.info_fields(self.pump.sessions.values())

@@ -29,8 +29,8 @@ KEY_FILE: Final = Path("gossip.keys")
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Generates a key, and gives it to all members without a pause. They keep it in their directories."
-        f" Your copy is ./{KEY_FILE}, with which you can repeat the command. See docs/operate/security.md."
+        f"Gives all members the key in ./{KEY_FILE} without a pause, and generates that file if it is"
+        " missing. You can repeat the command. See docs/operate/security.md."
     )
     add_access(parser)
 
@@ -52,11 +52,12 @@ def seal(address: Address, file: Path, *, dry_run: bool) -> str:
     if dry_run:
         return f"would give {many(len(members), 'member')} the key in {file}"
 
+    origin = f"the key that was already in {file}" if file.exists() else "a new key"
     make_password(file.parent, file.name)
     if (key := load_keyring("the key file", str(file)).keys[0]) is None:
         raise Failed(f"{file} begins with `none`: move it away, or put a key into its first line")
     trio.run(_take_steps, members, key.hex())
-    return f"the cluster bus is sealed. A member that joins by hand needs --set gossip-key-file={file}"
+    return f"the cluster bus has {origin}. A member that joins by hand needs --set gossip-key-file={file}"
 
 
 async def _take_steps(members: list[NodeView], key: str) -> None:

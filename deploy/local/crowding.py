@@ -10,6 +10,7 @@ A restart is paced too. The voters get no more processor time than other process
 
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from math import ceil
 from typing import Final
 
@@ -19,6 +20,7 @@ from deploy.local.access.password import shared_config
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.processes import is_runnable
 from gossip.config import GossipConfig
+from node.config.config import ConfigError
 
 NODES_PER_CORE: Final = 22
 GROWTH: Final = 1.5  # more members also bring each member more news, so the timings outgrow their number
@@ -44,8 +46,9 @@ def crowded_settings(plan: ClusterPlan, cores: int) -> list[str]:
         "probe-timeout-ms": default.probe_timeout_ms,
     }
 
-    if not shared_config(plan.directory, plan.settings).given.isdisjoint(timings_ms):
-        return []
+    with suppress(ConfigError):  # the process reports it
+        if not shared_config(plan.directory, plan.settings).given.isdisjoint(timings_ms):
+            return []
     return [f"{name}={factor * value_ms}" for name, value_ms in timings_ms.items()]
 
 

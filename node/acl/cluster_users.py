@@ -168,8 +168,8 @@ class ClusterUsers:
     def _admit_members(self) -> None:
         """Protected mode must not part the members. Their machines get in at their own ports anyway."""
         members = self._service.topology.members
-        trusted = members.values() if self._confirmed.is_set() else [members[self._service.id]]
-        count_as_local({each.host for each in trusted if each.status != "left"})
+        others = members.values() if self._confirmed.is_set() else ()
+        count_as_local({members[self._service.id].host, *(each.host for each in others if each.usable)})
 
     def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO."""
@@ -473,7 +473,8 @@ def _locked_out(user: str, member: str, problem: str) -> ChangeRefused:
 
 
 def _fits_register(name: str) -> bool:
-    return not has_blanks(name) and len(name) <= _NAME_CHARACTERS_MAX and _is_text(name)
+    has_space = has_blanks(name) or any(map(str.isspace, name))
+    return not has_space and len(name) <= _NAME_CHARACTERS_MAX and _is_text(name)
 
 
 def check_name(name: str) -> None:
@@ -507,6 +508,8 @@ def _checked_value(account: Account) -> str:
     value = _register_value(account)
     if not _is_text(value):
         raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
+    if any(map(str.isspace, value.replace(" ", ""))):  # a member of 0.12 would read what follows as a rule
+        raise ChangeRefused("in a cluster, the patterns of keys and channels cannot contain white space")
     return value
 
 

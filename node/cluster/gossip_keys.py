@@ -102,11 +102,12 @@ def take_sealing_step(config: Config, key: str, step: int) -> None:
         replace_file(file, texts[step].encode())
         config.set_many([(PARAMETER, str(file))])
 
-    # By the last step all members encrypt. From then on a launcher must give its new processes the key.
+    # By the last step all members encrypt. From then on all of a launcher's processes use its one file.
     if step == SEALING_STEPS[-1] and (siblings := Siblings.of(config)) is not None:
         shared = siblings.directory / SHARED_FILE
         shared.parent.mkdir(exist_ok=True)
         replace_text(shared, texts[step].encode())
+        config.set_many([(PARAMETER, str(shared))])
 
 
 class ChosenKeyFile:

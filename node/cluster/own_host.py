@@ -50,10 +50,6 @@ def _is_ours(host: str) -> bool:
     return can_bind(0, socket.SOCK_DGRAM, host)
 
 
-def _is_from_this_machine(session: Session) -> bool:
-    return session.address.rpartition(":")[0] == session.local_address.rpartition(":")[0]
-
-
 def _outward(bound: Iterable[str]) -> str:
     """It is an IPv4 address, because the cluster bus listens in one family."""
     return reachable([LOOPBACK, *(each for each in bound if ":" not in each and _is_ours(each))])
@@ -117,7 +113,7 @@ class OwnHost:
 
     def _host_for(self, session: Session | None) -> str:
         is_direct = session is not None and not is_channel_fd(session.fd)
-        if self._is_hidden and session is not None and is_direct and _is_from_this_machine(session):
+        if self._is_hidden and session is not None and is_direct and self._may_call_members(session):
             return LOOPBACK  # only there do the members listen
         if announced := self._config.text("cluster-announce-ip"):
             return announced if self._is_hidden else LOOPBACK
@@ -129,3 +125,10 @@ class OwnHost:
                 return LOOPBACK
         host = session.local_address.rpartition(":")[0].strip("[]")
         return host if is_address(host) and not is_loopback(host) else LOOPBACK
+
+    def _may_call_members(self, session: Session) -> bool:
+        """Whether it is on this machine. The Sentinel port names only the proxy, and may have a relay."""
+        host, _, port = session.local_address.rpartition(":")
+        return session.address.rpartition(":")[0] == host and port != str(
+            self._config.integer("sentinel-port")
+        )

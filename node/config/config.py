@@ -198,8 +198,6 @@ class Config:
                 f"{file or 'configuration'}: replicaof is not allowed in a cluster or a replication group,"
                 " which elects its primaries: remove it"
             )
-        if beyond := _beyond_bind(config.text("member-bind"), config.text("bind")):
-            raise ConfigError(f"member-bind can only narrow bind: add {' '.join(beyond)} to bind")
         for longer, shorter, times in MUST_EXCEED:
             if config.integer(longer) < times * config.integer(shorter):
                 raise ConfigError(
@@ -741,14 +739,3 @@ def describe_unknown(name: str) -> str:
         return f"'{name}' is not possible here: {why}"
     close = difflib.get_close_matches(name.lower(), BY_ANY_NAME, n=1)
     return f"there is no parameter {name!r}" + (f"; did you mean '{close[0]}'?" if close else "")
-
-
-def _beyond_bind(member_bind: str, bind: str) -> list[str]:
-    """The addresses at which members would call a proxy in vain. A launcher adds the loopback to both."""
-    bound = {word.removeprefix("-") for word in bind.split()} | {"127.0.0.1"}
-    found = []
-    for address in (word.removeprefix("-") for word in member_bind.split()):
-        wildcards = ("::", "::*") if ":" in address else ("0.0.0.0", "*")
-        if bound.isdisjoint((address, *wildcards)):
-            found.append(address)
-    return found

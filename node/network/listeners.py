@@ -10,6 +10,7 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Any, Final
 
+from client.ports import LOCAL_HOST
 from gossip.facilities import IfSupported
 from node.config.config import Config, StartError
 from node.config.service_parameters import OWN_PORT
@@ -90,8 +91,23 @@ def addresses_to_bind(config: Config) -> list[str]:
 
 
 def member_bind(config: Config) -> str:
-    """The value of `bind` for the ports that only members, followers and tools need."""
-    return config.text("member-bind") or config.text("bind")
+    """The value of `bind` for the ports that only members, followers and tools need.
+
+    It is never wider than `bind`, because members also call a proxy, at its port for clients.
+    """
+    bound, chosen = config.text("bind").split(), config.text("member-bind").split()
+    if not chosen:
+        return config.text("bind")
+    common = [each for each in chosen if _covers(bound, each)]
+    common += [each for each in bound if _covers(chosen, each) and not _covers(common, each)]
+    return " ".join(common) or LOCAL_HOST
+
+
+def _covers(words: list[str], word: str) -> bool:
+    """Whether a value of `bind` with these words listens at this one's address."""
+    address = word.removeprefix("-")
+    wildcards = ("::", "::*") if ":" in address else ("0.0.0.0", "*")
+    return any(each.removeprefix("-") in (address, *wildcards) for each in words)
 
 
 def addresses_for_members(config: Config) -> list[str]:

@@ -282,6 +282,8 @@ def test_a_refused_or_half_done_seal_harms_nobody_and_later_nodes_get_the_key(tm
         assert seal(directory, "--port", "7000").returncode == 1  # there it has another key
         assert seal(tmp_path, "--port", "7000").returncode == 0
 
+        assert str(bus_key_file(directory)) in str(reply_of(7000, "CONFIG GET gossip-key-file"))
+
         scaled = grapevine("scale", "--replicas", "2", "--dir", str(directory), "--yes")
         assert scaled.returncode == 0, scaled.stderr
         assert not [each for each in served_to_another_user(OURS, tmp_path) if each.endswith("bus")]
@@ -300,6 +302,10 @@ def test_protected_mode_admits_the_machines_of_members_and_no_others(tmp_path):
             wait_until(lambda: reply_of(7000, "DBSIZE") == 1)
 
         assert served_elsewhere(OURS, 3, tmp_path) == served_elsewhere(THEIRS, 3, tmp_path) == set()
+        with inside(THEIRS):
+            assert reply_of(7000, "PING", host=host(OURS))
+            reply_of(7000, "SHUTDOWN NOSAVE NOW")
+            wait_until(lambda: not reply_of(7000, "PING", host=host(OURS)))
 
 
 def test_one_command_seals_a_cluster_with_a_member_that_was_joined_by_hand(tmp_path):

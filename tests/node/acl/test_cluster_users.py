@@ -23,6 +23,14 @@ async def test_a_change_builds_on_what_the_cluster_decided_and_holds_at_once():
     assert list(member.node.users.accounts) == ["default"]
 
 
+@pytest.mark.parametrize(("name", "rule"), [("shop", "~shop\u00a0allkeys"), ("shop\u00a0on", "on")])
+async def test_no_user_is_stored_that_the_last_release_would_split(name, rule):
+    member = Member()
+    with pytest.raises(ChangeRefused):
+        await member.users.set_user(name, [rule])
+    assert not member.topology.users
+
+
 async def test_changes_that_would_break_the_cluster_are_refused():
     member = Member()
     for change, arguments, text in (

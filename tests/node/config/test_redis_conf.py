@@ -386,20 +386,3 @@ def test_what_was_said_can_be_said_to_others() -> None:
     assert Config.load(None, config.shared()).shown() == config.shown()
     own = ["port=7001", "dir=/tmp", "daemonize=yes", "pidfile=/run/x", "logfile=x", "cluster-enabled=yes"]
     assert Config.load(None, own).shared() == ()
-
-
-@pytest.mark.parametrize(
-    ("bind", "member_bind", "missing"),
-    [
-        ("127.0.0.1", "10.0.0.1", "10.0.0.1"), ("10.0.0.1", "0.0.0.0", "0.0.0.0"),
-        ("*", "10.0.0.1 fd00::1", "fd00::1"),
-        ("* -::*", "10.0.0.1 fd00::1", ""), ("-10.0.0.1", "127.0.0.1 10.0.0.1", ""),
-    ],
-)  # fmt: skip
-def test_member_bind_can_only_narrow_bind(bind: str, member_bind: str, missing: str) -> None:
-    settings = [f"bind={bind}", f"member-bind={member_bind}"]
-    if missing:
-        with pytest.raises(ConfigError, match=f"add {missing} to bind"):
-            Config.load(None, settings)
-    else:
-        assert Config.load(None, settings).text("member-bind") == member_bind

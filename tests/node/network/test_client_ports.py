@@ -10,7 +10,7 @@ from gossip.settings_register import NO_SETTINGS
 from node.cluster.applied_settings import AppliedSettings
 from node.config.config import Config, SetError, StartError
 from node.network.client_ports import ClientPorts
-from node.network.listeners import listening
+from node.network.listeners import listening, member_bind
 from tests.support.certificates import Authority
 from tests.support.views import topology_of
 
@@ -58,3 +58,18 @@ def test_an_address_family_that_the_kernel_lacks_is_reported(monkeypatch):
     monkeypatch.setattr("socket.socket", Mock(side_effect=OSError(errno.EAFNOSUPPORT, "no such family")))
     with pytest.raises(StartError, match=r"cannot listen on ::1.*no such family"), listening(config):
         pass
+
+
+@pytest.mark.parametrize(
+    ("bind", "chosen", "used"),
+    [
+        ("10.0.0.1", "", "10.0.0.1"),
+        ("127.0.0.1", "10.0.0.1", "127.0.0.1"),
+        ("127.0.0.1 10.0.0.1", "0.0.0.0", "127.0.0.1 10.0.0.1"),
+        ("* -::*", "0.0.0.0", "0.0.0.0"),
+        ("*", "10.0.0.1 fd00::1", "10.0.0.1"),
+        ("* -::*", "127.0.0.1 fd00::1", "127.0.0.1 fd00::1"),
+    ],
+)
+def test_member_bind_only_narrows_bind(bind: str, chosen: str, used: str) -> None:
+    assert member_bind(Config.load(None, [f"bind={bind}", f"member-bind={chosen}"])) == used
