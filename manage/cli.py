@@ -316,7 +316,11 @@ async def run(options: argparse.Namespace, state: ManagerState, settings: Manage
             await nursery.start(console.run)
             nursery.start_soon(serve, with_pages(console.pages(), api), listeners, API_LIMITS)
             if not options.credentials:
-                print(shell_lines(settings, f"http://{host}:{port}"), flush=True)
+                lines = shell_lines(settings, f"http://{host}:{port}")
+                if options.log_format == "legacy":
+                    print(lines, flush=True)
+                else:  # a collector expects nothing but records
+                    log.info("for the AWS tools: %s", lines.replace("\n", "; "))
             log.info(
                 "ready (pid %d): aws elasticache --endpoint-url http://%s:%d ...; in a browser"
                 " http://%s:%d/console",
