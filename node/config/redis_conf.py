@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from node.config.backup_parameters import BACKUP_PARAMETERS
@@ -99,7 +99,8 @@ def _moot(
 def _not_there(reason: str, *rows: tuple[str, str] | tuple[str, str, str]) -> DirectiveGroup:
     """Rows of name (and older name), the one possible value and perhaps `not_shared`."""
     parameters = (_row(names, Only(value, reason), value, *rest, doc=reason) for names, value, *rest in rows)
-    return DirectiveGroup(reason, tuple(parameters))
+    marked = (replace(each, secret=each.name.endswith("-pass")) for each in parameters)
+    return DirectiveGroup(reason, tuple(marked))
 
 
 # Parameters that Redis 8 and Valkey have added.

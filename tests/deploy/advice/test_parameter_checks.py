@@ -2,7 +2,6 @@
 
 import re
 import sys
-from dataclasses import replace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -85,8 +84,8 @@ async def test_a_quota_below_the_data_is_a_harm(address):
     members, shop = await observe_all([address]), Definition("shop", prefixes=("k",))
     assert await check_quotas(members, {}, "shop", shop._replace(maxmemory="1gb")) == []
     assert await check_quotas(members, {}, "shop", shop._replace(prefixes=("?",), maxmemory="1mb")) == []
-    full = {at: replace(each, data_bytes_max=each.data_bytes) for at, each in members.items()}
-    (found,) = await check_quotas(full, {"shop": shop._replace(evicts=False)}, "shop", None)
+    await call(address, "CONFIG", "SET", "maxmemory", members[address].data_bytes * 101 // 100)
+    (found,) = await check_quotas(members, {"shop": shop._replace(evicts=False)}, "shop", None)
     assert "may then evict" in found.text
 
 
