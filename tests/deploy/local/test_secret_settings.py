@@ -9,12 +9,20 @@ from client.ports import free_ports
 from deploy.local.access.secret_settings import SECRETS_FILE, move_secrets_to_file
 from deploy.local.processes import command_line
 from deploy.local.record import read_record
+from node.config.parameter_kinds import Only
 from node.config.redis_conf import BY_ANY_NAME
 from node.server import build_parser, load_config
 from tests.cluster.local import grapevine
 
 
-@pytest.mark.parametrize("name", [name for name, parameter in BY_ANY_NAME.items() if parameter.secret])
+@pytest.mark.parametrize(
+    "name",
+    [
+        name
+        for name, parameter in BY_ANY_NAME.items()
+        if parameter.secret and not isinstance(parameter.kind, Only)
+    ],
+)
 @pytest.mark.parametrize("value", ["", "get s3cret", '#s3cret "\\=\\"ü"'])
 def test_a_secret_means_the_same_in_the_file(name: str, value: str, tmp_path: Path) -> None:
     directory = tmp_path / "a [1] *"
