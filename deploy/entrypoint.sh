@@ -54,9 +54,6 @@ redis-server:* | valkey-server:* | *:-* | *.conf) exec grapevine node --defaults
 esac
 [ -n "$flags" ] || exec "$@"
 
-# The image's own command stands for that of Valkey's image.
-[ "$*" != "grapevine node --port 6379 --bind 0.0.0.0 --dir /data" ] || exec "$@" --defaults=redis-image $flags
-
 # A program such as tini may come first.
 program=
 for argument; do

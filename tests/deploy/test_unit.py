@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 import subprocess
@@ -38,7 +37,6 @@ def test_the_image_keeps_each_service_that_botocore_asks_for_credentials() -> No
     assert {"sso", "sso-oidc"} <= set(asked) <= set(kept.split("|"))
 
 
-def test_the_image_declares_its_volume_and_the_entry_point_knows_its_command() -> None:
+def test_the_image_declares_its_volume() -> None:
     recipe = (DEPLOY / "Containerfile").read_text()
     assert "\nVOLUME /data\n" in recipe
-    assert " ".join(json.loads(recipe.rpartition("\nCMD")[2])) in (DEPLOY / "entrypoint.sh").read_text()

@@ -1,6 +1,7 @@
 """redis-server's command line: the same words mean the same here."""
 
 import io
+import json
 import os
 import re
 import shlex
@@ -19,7 +20,7 @@ from tests.support.waiting import wait_until
 ENTRYPOINT = Path(__file__).parents[3] / "deploy/entrypoint.sh"
 FLAGS = "--requirepass * --save 60 1"
 WITH_FLAGS = f"env 'VALKEY_EXTRA_FLAGS={FLAGS}' entrypoint.sh"
-IMAGE_COMMAND = "node --port 6379 --bind 0.0.0.0 --dir /data"
+IMAGE_COMMAND = " ".join(json.loads(ENTRYPOINT.with_name("Containerfile").read_text().rpartition("\nCMD")[2]))
 COMPARED = (
     *("maxmemory", "maxmemory-policy", "save", "appendonly", "requirepass", "masterauth", "timeout", "bind"),
     *("protected-mode", "notify-keyspace-events", "client-output-buffer-limit", "loglevel"),
@@ -135,7 +136,8 @@ def test_a_mistake_is_named_and_no_secret_is_shown(line: str, said: str, capsys)
         ("entrypoint.sh /etc/a.conf", "node --defaults=redis-image /etc/a.conf"),
         ("entrypoint.sh grapevine router --port 1", "router --port 1"),
         (f"{WITH_FLAGS} valkey-server a.conf", f"node --defaults=redis-image a.conf {FLAGS}"),
-        (f"{WITH_FLAGS} grapevine {IMAGE_COMMAND}", f"{IMAGE_COMMAND} --defaults=redis-image {FLAGS}"),
+        (f"entrypoint.sh {IMAGE_COMMAND}", "node --defaults=redis-image"),
+        (f"{WITH_FLAGS} {IMAGE_COMMAND}", f"node --defaults=redis-image {FLAGS}"),
         (f"{WITH_FLAGS} grapevine up --drop-in", "up --drop-in --set requirepass=* --set 'save=60 1'"),
         (f"{WITH_FLAGS} grapevine status", "status"),
         (f"{WITH_FLAGS} nice grapevine up", "up --set requirepass=* --set 'save=60 1'"),
