@@ -53,11 +53,11 @@ class LocalPort:
         if (file := config.text(LOCAL_CONFIG)) and not (is_proxy and config.flag("router-hide-cluster")):
             raise StartError(f"{LOCAL_CONFIG} needs router-mode proxy and router-hide-cluster yes")
 
-        # Only one process can listen at a path, so the first router of a host serves the file alone.
+        # The first router of a host serves alone: the kernel would also share a port with the old server.
         is_further = config.integer("cluster-port") - BUS_OFFSET == config.integer(OWN_PORT) > 0
         self._lines = read_local_config(Path(file)) if file and not is_further else None
         self._port = config.integer(LOCAL_PORT) or (self._lines.integer("port") if self._lines else 0)
-        self._closed = list(_entrances(config, self._lines))
+        self._closed = [] if is_further else list(_entrances(config, self._lines))
 
         self._pump = pump
         self._secure: list[socket.socket] = []

@@ -641,7 +641,8 @@ ROUTER_PARAMETERS = (
         "router-local-port", _PORT, 0, runtime=False, grapevine_only=True,
         doc="A port of the proxy for applications on the router's host. It listens on 127.0.0.1 and ::1"
         " without TLS, whatever `bind` says. While another server has the port, the router runs without it,"
-        " and takes it when it is free. It needs `router-mode proxy` or `router-proxy-port`. 0: off.",
+        " and takes it when it is free. Only a host's first router does. It needs `router-mode proxy` or"
+        " `router-proxy-port`. 0: off.",
     ),
     Parameter(
         "router-local-config", _TEXT, "", runtime=False, grapevine_only=True,

@@ -13,7 +13,7 @@ from typing import Any, Final
 from client.ports import LOCAL_HOST
 from gossip.facilities import IfSupported
 from node.config.config import Config, StartError
-from node.config.service_parameters import OWN_PORT
+from node.config.service_parameters import LOCAL_PORT, OWN_PORT
 from node.network.kept_listeners import KEPT
 from node.network.shared_listeners import SHARED
 
@@ -23,7 +23,7 @@ log = logging.getLogger("grapevine.node")
 # to many members at once.
 OWN_DESCRIPTORS: Final = 96
 BACKLOG: Final = 511  # for `tcp-backlog 0`
-NEVER_SHARED: Final = (OWN_PORT, "sentinel-port")
+NEVER_SHARED: Final = (OWN_PORT, LOCAL_PORT, "sentinel-port")
 
 
 class PortTaken(StartError):

@@ -93,3 +93,16 @@ def test_its_slot_map_keeps_clients_at_it(setting):
     config, dialled = Config.load(None, ["router-local-port=6379", setting]), Address("127.0.0.1", 6379)
     router = MemberView("a", "10.0.0.4", 6379, 16379)
     assert address_for(config, router, dialled, b"", secure=False) == dialled
+
+
+async def test_a_router_with_siblings_does_not_share_the_port_with_the_old_server(nursery):
+    with ExitStack() as stack, socket.create_server(("127.0.0.1", 0), reuse_port=True) as other:
+        for is_first in (True, False):
+            siblings = map("=".join, sharing_settings(6500, is_first=is_first))
+            config = Config.load(None, [*DROP_IN, *siblings, f"router-local-port={other.getsockname()[1]}"])
+            served = Listeners()
+            port = LocalPort(config, served)
+            await nursery.start(port.run, None, stack, trio.Event())
+            assert not served
+            assert bool(taken(port)) == is_first
+        nursery.cancel_scope.cancel()
