@@ -178,7 +178,7 @@ class NodeSurvey:
             self.files,
             [log / each.name for each in manifest.increments],
             truncated=self.config.flag("aof-load-truncated"),
-            hole_tail_bytes=self.config.integer("aof-load-corrupt-tail-max-size"),
+            corrupt_tail_bytes=self.config.integer("aof-load-corrupt-tail-max-size"),
         )
         end = base
         for scanned in scans:

@@ -10,6 +10,7 @@ import re
 import secrets
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -255,6 +256,7 @@ async def _save(
     words = ["node", str(config), "--port", str(port), "--dir", str(scratch)]
     words += ["--set", f"appendfilename={name}"]
     words += ["--set", f"databases={max(DATABASES, (ARRIVED + 1) * hidden)}"]
+    words += ["--set", f"aof-load-corrupt-tail-max-size={sys.maxsize}"]  # `_check_whole` has the remedy
     words += ["--set", f"encryption-key-file={key_file}"] if key_file else []
     with (scratch / "node.log").open("wb") as log:
         process = await trio.lowlevel.open_process(

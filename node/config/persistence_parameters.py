@@ -55,7 +55,8 @@ PERSISTENCE_PARAMETERS: Final = (
         "save", SaveRules(), "",
         doc="When the node writes a snapshot to `dbfilename`, as pairs of seconds and changes. `900 1 300"
         " 10` saves after 900 s if there was one change, and after 300 s if there were ten. With any rule the"
-        " node also saves at a graceful shutdown. Empty: only on SAVE and BGSAVE.",
+        " node also saves at a graceful shutdown. Empty: only on SAVE and BGSAVE. If you do not set it, a"
+        " node that has a snapshot and no append-only log keeps that snapshot current by Redis's rules.",
     ),
     Parameter(
         "dbfilename", FileName(optional=True), "dump.rdb", runtime=False,
@@ -115,13 +116,13 @@ PERSISTENCE_PARAMETERS: Final = (
     ),
     Parameter(
         "aof-load-truncated", _YES_NO, True,
-        doc="Load a truncated or corrupt append-only log up to the damage, and keep the rest in a separate"
+        doc="Load an append-only log that ends in the middle of a command, and keep that end in a separate"
         " file. With `no` the node refuses to start.",
     ),
     Parameter(
         "aof-load-corrupt-tail-max-size", Memory(0), 0, unit="bytes",
-        doc="Maximum amount of the append-only log to discard at a hole of zeros that may hide commands."
-        " With more, the node refuses to start.",
+        doc="Maximum amount of a corrupt append-only log to discard, from the damage to its end. With more,"
+        " the node refuses to start.",
     ),
     Parameter(
         "aof-timestamp-enabled", _YES_NO, False,

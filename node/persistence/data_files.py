@@ -23,7 +23,7 @@ class DataFiles:
 
     @property
     def is_saved_by_hand(self) -> bool:
-        """Whether this process has written a snapshot, although it has neither rules nor an AOF."""
+        """Whether this node writes snapshots, although neither `save` nor `appendonly` asks for files."""
         return False
 
     @property
@@ -59,3 +59,8 @@ class DataFiles:
         Args:
             quiet_ms: the save starts after this long without another call.
         """
+
+    async def keep_copy(self, label: str) -> str:
+        """Writes the data to a file of its own, which no start loads. Returns an error text, or ''."""
+        del label
+        return ""

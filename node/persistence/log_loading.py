@@ -3,13 +3,13 @@
     manifest -> scan each increment (log_scan.pyx) -> load the base -> replay the increments
 
 A crash can leave a file that ends inside a command or transaction (a torn tail). Such a file is truncated
-before that command. Marks with checksums reveal altered bytes, and an altered file is truncated at the last
-valid mark. The removed part is saved in a separate file, and a warning names it. The replayed stream refills
-the backlog at its original offsets, so replicas can resume with a partial resync.
+before that command. Marks with checksums reveal altered bytes. The node then refuses to start, unless the
+owner has allowed the loss: the file is then truncated at the last valid mark. The removed part is saved in a
+separate file, and a warning names it. The replayed stream refills the backlog at its original offsets, so
+replicas can resume with a partial resync.
 
 After a full disk, version 0.5.0 could leave holes of zeros with acknowledged writes after them. A hole is
-skipped if the next mark proves that nothing is missing. Otherwise the node refuses to start, because the
-other copies may have the same hole.
+skipped if the next mark proves that nothing is missing. Any other hole is damage.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from node.snapshots.disk import NO_ROOM, Blocking, Files
 log = logging.getLogger("grapevine.persistence")
 
 _MARK_BYTES: Final = 81
-_HOLE_END: Final = re.compile(rb"\0\0\0\0(?:\*\d+\r\n\$|#gv1 |#TS:)")
+_LATER_ENTRY: Final = re.compile(rb"(?:\0\0\0\0|\r\n)(?:\*\d+\r\n\$|#gv1 |#TS:)")
 _REPAIR: Final = "redis-check-aof --fix cuts it there"
 
 
@@ -51,7 +51,6 @@ class ScannedFile:
         why: why that is not the whole file; '' if it is.
         stream_position: (replication id, offset) at `good_bytes`; None for a file without marks.
         damaged: data that had been written completely is corrupt, which is worse than a torn tail.
-        hole: commands follow a run of zeros that may hide lost commands.
     """
 
     scan: LogScan
@@ -60,7 +59,6 @@ class ScannedFile:
     why: str
     stream_position: tuple[bytes, int] | None
     damaged: bool = False
-    hole: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +100,7 @@ def scan_log_file(files: Files, path: Path, begin: int = 0) -> ScannedFile:
             text = f"it has a hole of zeros at byte {begin + first}, and commands may be missing there"
             if not scan.mark_count:
                 raise LoadError(f"cannot load {path}: {text}. {_REPAIR}")
-            return ScannedFile(scan, size_bytes, marked, text, scan.marked_position, damaged=True, hole=True)
+            return ScannedFile(scan, size_bytes, marked, text, scan.marked_position, damaged=True)
     if not scan.trouble and whole == size_bytes:
         return ScannedFile(scan, size_bytes, size_bytes, "", scan.stream_position)
     last = b""
@@ -110,20 +108,19 @@ def scan_log_file(files: Files, path: Path, begin: int = 0) -> ScannedFile:
         if find_mark(last + piece):  # a later mark proves that this is damage, not a torn tail
             why = scan.trouble or "a length is wrong"
             text = f"from byte {marked} on it is damaged ({why}, byte {whole})"
-            hole = _has_hole(files, path, whole)
-            return ScannedFile(scan, size_bytes, marked, text, scan.marked_position, damaged=True, hole=hole)
+            return ScannedFile(scan, size_bytes, marked, text, scan.marked_position, damaged=True)
         last = piece[-_MARK_BYTES:]
     if scan.trouble and not scan.mark_count:
         raise LoadError(f"cannot load {path}: byte {begin + scan.trouble_at}: {scan.trouble}. {_REPAIR}")
     text = f"it ends in the middle of a command or transaction that began at byte {whole}"
-    if scan.trouble and _has_hole(files, path, whole):
+    if scan.trouble and _has_later_entry(files, path, whole):
         text = f"from byte {whole} on it is damaged ({scan.trouble})"
-        return ScannedFile(scan, size_bytes, whole, text, scan.stream_position, damaged=True, hole=True)
+        return ScannedFile(scan, size_bytes, whole, text, scan.stream_position, damaged=True)
     return ScannedFile(scan, size_bytes, whole, text, scan.stream_position)
 
 
 def scan_increments(
-    files: Files, paths: Sequence[Path], *, truncated: bool, hole_tail_bytes: int
+    files: Files, paths: Sequence[Path], *, truncated: bool, corrupt_tail_bytes: int
 ) -> list[ScannedFile]:
     """Scans the increments of a log. Blocks. See LogLoader for the options.
 
@@ -132,7 +129,7 @@ def scan_increments(
     """
     scans = [_scan_loadable(files, path, 0, truncated) for path in paths]
     at = next((at for at, each in enumerate(scans) if each.good_bytes < each.size_bytes), None)
-    if at is not None and scans[at].hole and (lost_bytes := _lost_bytes(scans[at:])) > hole_tail_bytes:
+    if at is not None and (lost_bytes := _lost_bytes(scans[at:])) > corrupt_tail_bytes:
         raise LoadError(
             f"cannot load {paths[at]}: {scans[at].why}. To load the part before it and lose the rest:"
             f" --set aof-load-corrupt-tail-max-size={lost_bytes}"
@@ -156,11 +153,11 @@ def _lost_bytes(scans: Sequence[ScannedFile]) -> int:
     return found.size_bytes - found.good_bytes + sum(each.size_bytes for each in later)
 
 
-def _has_hole(files: Files, path: Path, begin: int) -> bool:
-    """Whether zeros after `begin` end at a command or mark. This finds holes that start inside a command."""
+def _has_later_entry(files: Files, path: Path, begin: int) -> bool:
+    """Whether a command or mark follows the unreadable one at `begin`, which then is no torn tail."""
     last = b""
     for piece in _pieces(files, path, begin):
-        if _HOLE_END.search(last + piece):
+        if _LATER_ENTRY.search(last + piece):
             return True
         last = piece[-_MARK_BYTES:]
     return False
@@ -189,7 +186,7 @@ class LogLoader:
     Args:
         directory, name: the log's directory and file name prefix [appenddirname, appendfilename].
         truncated: whether a truncated file may be loaded [aof-load-truncated].
-        hole_tail_bytes: how many bytes after a hole may be dropped [aof-load-corrupt-tail-max-size].
+        corrupt_tail_bytes: how many bytes may be dropped at damage [aof-load-corrupt-tail-max-size].
         now_s: the Unix time, for the names of the files that save removed parts.
     """
 
@@ -203,7 +200,7 @@ class LogLoader:
         files: Files,
         blocking: Blocking,
         truncated: bool,
-        hole_tail_bytes: int,
+        corrupt_tail_bytes: int,
         now_s: int,
     ) -> None:
         self._engine = engine
@@ -213,7 +210,7 @@ class LogLoader:
         self._files = files
         self._blocking = blocking
         self._truncated = truncated
-        self._hole_tail_bytes = hole_tail_bytes
+        self._corrupt_tail_bytes = corrupt_tail_bytes
         self._dropped_bytes = 0
         self._now_s = now_s
         self._total_bytes = 0
@@ -245,7 +242,7 @@ class LogLoader:
                 self._files,
                 paths,
                 truncated=self._truncated,
-                hole_tail_bytes=self._hole_tail_bytes,
+                corrupt_tail_bytes=self._corrupt_tail_bytes,
             )
         )
 

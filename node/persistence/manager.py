@@ -4,6 +4,9 @@
     running    tick()       a few times a second: starts a snapshot if a `save` rule is due
     shutdown   finish()     writes a last snapshot if `save` has rules, or on SHUTDOWN SAVE
 
+A start loads any snapshot file, however old. So once a node has one, Redis's default rules keep it current,
+unless the owner has set `save`.
+
 One snapshot file is written at a time, while clients are served (saving.py). With `appendonly`, the node
 loads the AOF (append_log.py) at startup. If there is no AOF yet, the snapshot file becomes its base.
 """
@@ -20,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 from node import shard_state
 from node.config.config import Config
+from node.config.redis_defaults import DEFAULTS
 from node.config.siblings import Siblings
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
@@ -170,6 +174,7 @@ class Persistence(DataFiles):
         self._tried_offset = -1  # for which `secure` has begun a snapshot
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
         self._outdatings = 0  # counts `save_anew`
+        self._given_up = ""  # the last file of `keep_copy`
         self._linked = LinkedSaves()
         self._is_drop_in = config.flag("router-hide-cluster") and Siblings.of(config) is not None
         self._switching = False  # the AOF is being turned on or off
@@ -203,13 +208,15 @@ class Persistence(DataFiles):
             on_loaded=self._note_loaded,
         )
 
-        self._rules = parse_rules(config.text("save") if self.has_file else "")
+        self._has_snapshot = False  # this process has found or written the file
+        self._rules = parse_rules(self._rules_text)
         config.on_change(
             "rdb-dialect", lambda dialect: setattr(engine.keyspace, "valkey_dialect", dialect == "valkey")
         )
         replication.data.on_replaced = self.save_soon
-        config.on_change("save", self._rules_changed, now=False)
         config.on_change("appendonly", self._switch_log, now=False)
+        for name in ("save", "appendonly"):
+            config.after_change(name, self._choose_rules)
         for name in ("stop-writes-on-bgsave-error", "write-durability"):
             config.after_change(name, self._judge_writes)
 
@@ -274,7 +281,8 @@ class Persistence(DataFiles):
 
     @property
     def is_saved_by_hand(self) -> bool:
-        return self._status.without_rules and not self._rules and not self._config.flag("appendonly")
+        is_unasked = not self._config.text("save") and not self._config.flag("appendonly")
+        return is_unasked and (self._status.without_rules or bool(self._rules))
 
     @property
     def is_saving(self) -> bool:
@@ -309,6 +317,11 @@ class Persistence(DataFiles):
         if self._rules:
             self._outdatings += 1
             self.save_soon()
+
+    def note_snapshot(self, *, exists: bool) -> None:
+        """The snapshot file was found, written or deleted."""
+        self._has_snapshot = exists
+        self._choose_rules()
 
     def discount(self, changes: int) -> None:
         """Keeps these changes from making a `save` rule due. The caller has them saved itself."""
@@ -352,6 +365,8 @@ class Persistence(DataFiles):
             *self.log.info_fields(),
             ("grapevine_disk_failure", self.failure),
             ("grapevine_rdb_save_due", self.is_save_due),
+            ("grapevine_rdb_has_rules", bool(self._rules)),
+            ("grapevine_given_up_copy", self._given_up),
             ("grapevine_aof_dropped_bytes", stored.dropped_bytes),
             ("grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"),
             ("grapevine_encryption_key", self._files.key_name),
@@ -439,6 +454,32 @@ class Persistence(DataFiles):
         self._jobs.start(session, job)
         return True
 
+    async def keep_copy(self, label: str) -> str:
+        if not self.has_file:
+            return ""
+
+        path = self.path.with_name(f"given-up-{label}.rdb")
+        try:
+            with closing(await self._take_snapshot()) as snapshot:
+                await write_snapshot(
+                    snapshot,
+                    path,
+                    files=self._files,
+                    blocking=self._blocking,
+                    pause=self._jobs.pause,
+                    pressure=lambda: AWAITED_PRESSURE,
+                )
+        except OSError as error:
+            return f"cannot write {path}: {error.strerror}"
+        except SnapshotError as error:
+            return f"cannot write {path}: {error}"
+
+        self._given_up = str(path)
+        log.warning(
+            "the shard has gone on without this node's data: %d keys are in %s", snapshot.entries, path
+        )
+        return ""
+
     def cancel_save(self) -> None:
         """BGSAVE CANCEL: the previous file stays, unless the new one is complete already.
 
@@ -502,6 +543,7 @@ class Persistence(DataFiles):
         """Loads what `stored.find` has found, and starts the AOF if it is on. See `StoredData.load`."""
         logged = self._config.flag("appendonly")
         self._switching = True  # CONFIG SET appendonly takes effect after the loading
+        self.note_snapshot(exists=await self.stored.has_snapshot())
         await self.stored.load(keep_expired=keep_expired, room_bytes=room_bytes)
 
         self._switching = False
@@ -616,8 +658,17 @@ class Persistence(DataFiles):
     def _changes(self) -> int:
         return max(0, self._engine.keyspace.changes - self._saved_changes)
 
-    def _rules_changed(self, _value: object) -> None:
-        self._rules = parse_rules(self._config.text("save") if self.has_file else "")
+    @property
+    def _rules_text(self) -> str:
+        """The `save` rules in effect."""
+        config = self._config
+        is_set = "save" in config.given or config.held("save").source != "file"
+        if self._has_snapshot and not (is_set or config.flag("appendonly")):
+            return config.text("save") or DEFAULTS["redis"]["save"]
+        return config.text("save") if self.has_file else ""
+
+    def _choose_rules(self) -> None:
+        self._rules = parse_rules(self._rules_text)
         if not self._rules:
             self._save_due_ms = None
         self._judge_writes()
@@ -669,7 +720,8 @@ class Persistence(DataFiles):
             status.saved_ms, status.saved_s = self._clock_ms(), int(self._now_s())
             status.took_s = (status.saved_ms - save.began_ms) // 1000
             status.saves += 1
-            status.without_rules = not self._rules
+            status.without_rules = not self._config.text("save")
+            self.note_snapshot(exists=True)
         self._judge_writes()
         return trouble
 

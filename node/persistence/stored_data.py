@@ -135,7 +135,7 @@ class StoredData:
             files=self._files,
             blocking=self._blocking,
             truncated=self._config.flag("aof-load-truncated"),
-            hole_tail_bytes=self._config.integer("aof-load-corrupt-tail-max-size"),
+            corrupt_tail_bytes=self._config.integer("aof-load-corrupt-tail-max-size"),
             now_s=loading.began_s,
         )
 
@@ -176,10 +176,14 @@ class StoredData:
             raise LoadError(
                 f"cannot tell whether the log in {self._aof.directory} is current: {error}"
             ) from error
-        return is_outdated and self.has_file and await self._size(self.path) is not None
+        return is_outdated and await self.has_snapshot()
+
+    async def has_snapshot(self) -> bool:
+        """Whether the snapshot file exists. Raises LoadError."""
+        return self.has_file and await self._size(self.path) is not None
 
     async def _find_snapshot(self) -> bool:
-        if not self.has_file or await self._size(self.path) is None:
+        if not await self.has_snapshot():
             self._loading = None
             return False
         with self._saying_how_to_go_without(log=False):

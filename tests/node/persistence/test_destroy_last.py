@@ -250,7 +250,7 @@ async def test_flushall_replaces_the_snapshot(nursery, tmp_path, monkeypatch, co
 
 
 async def test_without_save_rules_flushall_leaves_the_snapshot(nursery, tmp_path):
-    node, address = await start_node(nursery, tmp_path)
+    node, address = await start_node(nursery, tmp_path, "save=")
     await pipeline(address, "SET k v", "SAVE", "FLUSHALL")
     assert await call((await restarted(nursery, tmp_path, node))[1], "DBSIZE") == 1
 

@@ -157,6 +157,9 @@ def test_a_log_that_was_cut_or_damaged_loads_up_to_there(
         at = int(place * len(good)) - 100
         bad = good[:at] if place == 1 else good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :]
         path.write_bytes(bad)
+        if place < 1:
+            assert node.spawn().wait(30) == 1
+            node.settings = (*node.settings, "aof-load-corrupt-tail-max-size=1mb")
         node.start()
         assert abs(int(str(node.call(b"DBSIZE"))) - keys) <= 2
         found = node.call(b"DBSIZE")

@@ -123,7 +123,7 @@ def test_what_was_cut_off_or_damaged_is_kept_beside(
         assert node.spawn().wait(30) == 1
         assert why in node.log.splitlines()[-1]
         assert path.read_bytes() == bad
-        node.settings = LOG
+        node.settings = LOG if change is cut else (*LOG, "aof-load-corrupt-tail-max-size=1mb")
         node.start()
         assert node.call(b"DBSIZE") == keys
         assert why in node.log
