@@ -118,6 +118,8 @@ class ShardView:
             copy are outdated. Slots that left under version 0.7 are missing.
         intact_since: the primary has every write that was acknowledged from this earlier epoch on, because
             all later epochs began by plan; 0 if there is none. A member of 0.9 drops it, which is safe.
+        fallback: the last epoch that began without asking every copy, and the epoch and offset of the data
+            that it began with; empty if there is none. A member of 0.12 drops it.
     """
 
     id: str
@@ -130,6 +132,19 @@ class ShardView:
     giving: str = ""
     emptied: str = ""
     intact_since: int = 0
+    fallback: tuple[int, ...] = ()
+
+    def has_given_up(self, position: tuple[int, int]) -> bool:
+        """Whether the shard went on from older data than that of a copy with this epoch and offset."""
+        return bool(self.fallback) and position[0] < self.fallback[0] and position > self.fallback[1:]
+
+    def fallen_back_to(self, position: tuple[int, int] | None) -> ShardView:
+        """The shard, if this epoch begins with that data although other copies may have more. None: no."""
+        if position is None:
+            return self
+
+        # A copy that was given up earlier may still be away.
+        return replace(self, fallback=(self.epoch, *min(position, self.fallback[1:] or position)))
 
     def has_writes_of(self, epoch: int) -> bool:
         """Whether the primary is sure to have all writes that were acknowledged in that epoch and since."""
@@ -162,6 +177,8 @@ class ShardView:
             data["emptied"] = self.emptied
         if self.intact_since:
             data["intact"] = self.intact_since
+        if self.fallback:
+            data["fallback"] = self.fallback
         return data
 
     @classmethod
@@ -203,7 +220,13 @@ class ShardView:
         intact = data.get("intact", 0)
         if not isinstance(intact, int) or isinstance(intact, bool):
             raise MessageError(f"register 'shard/{shard_id}' is intact since something that is no epoch")
-        return cls(shard_id, primary, members, epoch, successor, quorum, synced, giving, emptied, intact)
+        shard = cls(shard_id, primary, members, epoch, successor, quorum, synced, giving, emptied, intact)
+        match data.get("fallback"):
+            case None:
+                return shard
+            case [int(began), int(from_epoch), int(from_offset)]:
+                return replace(shard, fallback=(began, from_epoch, from_offset))
+        raise MessageError(f"register 'shard/{shard_id}' has fallen back to something that is no position")
 
 
 def _slots_named(words: list[str]) -> list[int]:

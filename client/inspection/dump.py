@@ -38,7 +38,7 @@ def remote_nodes(views: Iterable[NodeView | str]) -> list[Finding]:
 
 
 def dump_warnings(views: Sequence[NodeView]) -> list[Finding]:
-    """What the routers report, each once."""
+    """What the members report, each once."""
     findings = remote_nodes(views)
     for info in (view.info for view in views):
         if failure := info.get("grapevine_dump_failure"):
@@ -47,6 +47,13 @@ def dump_warnings(views: Sequence[NodeView]) -> list[Finding]:
             )
         if redis_path := info.get("grapevine_abandoned_dump"):
             findings.append(abandoned_dump(redis_path, info["grapevine_dump_path"]))
+        if given_up := info.get("grapevine_given_up_copy"):
+            findings.append(
+                Finding(
+                    f"a shard has gone on without the data of a node that was away, which is in {given_up}",
+                    "Load that file into a stand-alone node to fetch its keys, or delete it.",
+                )
+            )
         if kept := info.get("grapevine_kept_copies"):
             findings.append(
                 Finding(

@@ -76,7 +76,7 @@ none, the most complete copy in the shard leads in a new epoch, whether it was i
 reachable member has data and another member is unreachable, the shard waits, at most for
 `missing_copy_timeout_ms`. With `quorum` it waits without a limit for every member of the in-sync set, because
 that member may have acknowledged writes. A shard without slots does not wait for a member that has changed
-its shard or left the cluster.
+its shard or left the cluster. A copy that was given up saves its data when it returns (given_up_copy.py).
 
 Data loaded from disk is called *stored* until it has caught up with a primary, or its owner leads. It may be
 older than the lost memory, so it counts only if no member of the in-sync set kept its memory. Then the
@@ -825,8 +825,11 @@ class Election:
             if self._record is not None:
                 self._record.given_up = tuple(unheard)
             # No in-sync replica has more in memory. The new epoch outranks every copy of the old one.
+            fallback = fullest if unheard else None
             self._propose_successor(
-                renewal(self.member_id, self.shard, successor=successor_id, floor=self._floor)
+                renewal(
+                    self.member_id, self.shard, successor=successor_id, floor=self._floor, fallback=fallback
+                )
             )
         else:
             soon_ms = min(event.now_ms + self.policy.return_poll_ms, deadline_ms)

@@ -58,9 +58,10 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
             others = f"; {', '.join(holders)} does" if holders else ""
             raise CommandError(f"ERR this node holds no complete copy of its shard's data{others}")
 
-    change = promotion(role.id, shard, floor=floor, force=True, takeover=takeover)
+    fallback = None if role.copy.is_current and role.copy.epoch == shard.epoch else role.copy.position
+    change = promotion(role.id, shard, floor=floor, force=True, takeover=takeover, fallback=fallback)
     if shard.primary == role.id:  # a returning primary: replicas would refuse it in the old epoch
-        change = renewal(role.id, shard, floor=floor)
+        change = renewal(role.id, shard, floor=floor, fallback=fallback)
 
     role.replication.stop_replicating()
     role.election.forced = True

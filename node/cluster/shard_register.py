@@ -15,7 +15,13 @@ from gossip.votes import Plain
 
 
 def promotion(
-    member_id: str, seen: ShardView, *, floor: int = 0, force: bool = False, takeover: bool = False
+    member_id: str,
+    seen: ShardView,
+    *,
+    floor: int = 0,
+    force: bool = False,
+    takeover: bool = False,
+    fallback: tuple[int, int] | None = None,
 ) -> Change:
     """`member_id` becomes primary in place of the one in `seen`, with the next epoch.
 
@@ -27,6 +33,7 @@ def promotion(
             far.
         force: an operator requests the promotion, whichever primary leads now.
         takeover: the operator also accepts the loss of writes that were acknowledged with `quorum`.
+        fallback: the position of the member's data, if other copies may have much more.
     """
 
     def change(data: Plain) -> Plain:
@@ -47,7 +54,7 @@ def promotion(
                 f"member {member_id[:8]} is not in the in-sync set of shard {seen.id}: it may lack "
                 "acknowledged writes (write-durability quorum). CLUSTER FAILOVER TAKEOVER takes that risk"
             )
-        return _under(shard, member_id, "", floor).to_data()
+        return _under(shard, member_id, "", floor).fallen_back_to(fallback).to_data()
 
     return change
 
@@ -91,7 +98,14 @@ def step_down_change(
     return change
 
 
-def renewal(member_id: str, seen: ShardView, *, successor: str = "", floor: int = 0) -> Change:
+def renewal(
+    member_id: str,
+    seen: ShardView,
+    *,
+    successor: str = "",
+    floor: int = 0,
+    fallback: tuple[int, int] | None = None,
+) -> Change:
     """Starts a new epoch after every in-sync copy has lost its memory.
 
     The primary leads with the data that it has, or `successor` leads with its own. The new epoch outranks
@@ -100,6 +114,9 @@ def renewal(member_id: str, seen: ShardView, *, successor: str = "", floor: int 
 
     The change raises the epoch even if it is already newer than `seen`. The primary may have led that newer
     epoch just before its restart, without saving it to its state file, and replicas may hold data of it.
+
+    Args:
+        fallback: the position of the leader's data, if some copies could not be asked.
     """
 
     def change(data: Plain) -> Plain:
@@ -115,6 +132,7 @@ def renewal(member_id: str, seen: ShardView, *, successor: str = "", floor: int 
         others = shard.in_sync if shard.synced else ()
         in_sync = (leader, *(member for member in others if member != leader))
         epoch = max(shard.epoch, floor) + 1
-        return replace(shard, primary=leader, in_sync=in_sync).in_epoch(epoch).to_data()
+        renewed = replace(shard, primary=leader, in_sync=in_sync).in_epoch(epoch)
+        return renewed.fallen_back_to(fallback).to_data()
 
     return change

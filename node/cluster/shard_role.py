@@ -49,6 +49,7 @@ from node.cluster.election import (
 from node.cluster.failover_log import FailoverLog
 from node.cluster.failover_record import UNKNOWN
 from node.cluster.fitness import Fitness
+from node.cluster.given_up_copy import GivenUpCopy
 from node.cluster.health import ClusterHealth
 from node.cluster.patience import Evidence, Patience, patience_ms
 from node.cluster.primary_duties import PrimaryDuties
@@ -148,6 +149,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._announced_slots: tuple[int, tuple[tuple[int, int], ...]] | None = None  # with their epoch
         self._migration = ReplicaMigration()
         self._copy_search = CopySearch(self.election, service)
+        self._given_up_copy = GivenUpCopy(self.copy, background_jobs, self.observe)
         self._unused_epoch = UnusedEpoch(self.election, service)
 
         self.serving = Serving(engine, replication, self.election, self, background_jobs, on_lease)
@@ -491,7 +493,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.service.update_self(shard_id=action.shard_id)
         self.replication.identify(member_id=self.id, shard_id=action.shard_id, epoch=action.epoch)
         primary = self.service.topology.members.get(action.primary)
-        if primary is None:
+        if primary is None or self._given_up_copy.holds_back(self.election.shard, self.files):
             self.replication.stand_by(withheld=False)
             return
         log.info("shard %s epoch %d: following %s", action.shard_id, action.epoch, primary.id)

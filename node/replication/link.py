@@ -133,6 +133,7 @@ class Link:
         self._line = b""  # a line that has not ended yet
         self._awaited: list[str] = []  # the handshake commands whose replies are outstanding
         self._grapevine = False
+        self._primary_epoch = -1  # as it has said in the handshake
         self._offered: Position | None = None  # the position of the full sync in progress
         self._followed: tuple[str, int] | None = None  # (member, epoch) that our data came from
         self._differed_ms: int | None = None  # when we last failed to apply the stream
@@ -383,6 +384,7 @@ class Link:
             return Cause.PROTOCOL, f"answered REPLCONF grapevine with {text[:80]!r}"
         member_id, shard_id, epoch = words[1], words[2], int(words[3])
         self._grapevine = True
+        self._primary_epoch = epoch
         if self.target.epoch < 0:
             return None
         if epoch < self.target.epoch:
@@ -435,6 +437,10 @@ class Link:
                 f"ours (history {self.position.id} up to {self.position.offset}) is kept",
                 facts.now_ms,
             )
+        if self.position is not None and self._primary_epoch > self.target.epoch >= 0:
+            # Only that epoch's register tells whether our data must be saved first (given_up_copy.py).
+            text = f"is at epoch {self._primary_epoch}, which this node has not learned of yet"
+            return self._failed(Cause.NOT_READY, text, facts.now_ms)
         self._offered = Position(words[1], offset)
         self._enter(LinkState.PREPARING, facts.now_ms, self.settings.timeout_ms)
         return []

@@ -347,7 +347,8 @@ def test_empty_primary_waits_for_replicas_it_has_not_heard_of() -> None:
     (proposal,) = election.tick(9_000)
     assert isinstance(proposal, Propose)
     decided = ShardView.from_data("s", proposal.change(SHARD.to_data()))
-    assert decided == ShardView("s", P, (P,), 2), "a new epoch, so that old copies can never win"
+    renewed = ShardView("s", P, (P,), 2, fallback=(2, 0, -1))
+    assert decided == renewed, "a new epoch, so that old copies can never win"
     assert election.won(decided, 9_010) == [Lead("s", 2)]
     lost = election.failover_records[-1].lost
     assert lost.startswith("possibly all earlier writes")

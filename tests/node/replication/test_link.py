@@ -340,6 +340,18 @@ def test_in_a_shard_the_primary_must_be_the_right_one(answer: bytes, cause: Caus
     assert report.cause is cause
 
 
+@pytest.mark.parametrize(
+    ("epoch", "position", "waits"),
+    [(4, Position(ID, 7), True), (4, None, False), (5, Position(ID, 7), False)],
+)
+def test_a_full_sync_replaces_data_only_in_an_epoch_that_we_know(
+    epoch: int, position: Position | None, waits: bool
+) -> None:
+    link, _ = greeted(Target(SHARD.host, SHARD.port, epoch, SHARD.member_id, SHARD.shard_id), position)
+    link.received(b"+FULLRESYNC %s 0\r\n" % ID2.encode(), 21)
+    assert link.state is (LinkState.RESTING if waits else LinkState.PREPARING)
+
+
 def test_a_primary_that_lost_its_data_does_not_wipe_ours() -> None:
     link, _ = greeted(SHARD)
     link.received(b"+FULLRESYNC %s 7\r\n$EOF:%s\r\n" % (ID.encode(), MARK), 1)

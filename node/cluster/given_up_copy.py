@@ -1,0 +1,67 @@
+"""A copy that its shard has given up goes into a file, before a full sync replaces it. No I/O.
+
+A primary that has lost its memory does not wait for an unreachable replica for ever. That replica may return
+with the only copy of the data. It then follows nobody until the file is complete, however long that takes.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from gossip.topology import ShardView
+    from node.network.background_jobs import BackgroundJobs
+    from node.persistence.data_files import DataFiles
+    from node.replication.local_copy import LocalCopy
+
+log = logging.getLogger("grapevine.cluster")
+
+RETRY_MS: Final = 5_000
+
+
+class GivenUpCopy:
+    """Guards the copy of one node.
+
+    Args:
+        on_saved: called when the node may follow its primary.
+    """
+
+    def __init__(self, copy: LocalCopy, jobs: BackgroundJobs, on_saved: Callable[[], None]) -> None:
+        self._copy = copy
+        self._jobs = jobs
+        self._on_saved = on_saved
+        self._saved: tuple[str, tuple[int, int]] | None = None  # the shard and position of the last file
+        self._is_saving = False
+
+    def holds_back(self, shard: ShardView, files: DataFiles) -> bool:
+        """Whether this node must not follow the shard's primary yet. It then begins to save, if it can."""
+        copy = self._copy
+        if copy.shard_id != shard.id or not shard.has_given_up(copy.position):
+            return False
+        if copy.is_loading:  # the end of the loading asks again
+            return True
+        if not (copy.is_whole and copy.has_keys()) or self._saved == (shard.id, copy.position):
+            return False
+
+        if not self._is_saving:
+            self._is_saving = self._jobs.start_own(lambda: self._save(shard.id, files), urgent=True)
+        return True
+
+    async def _save(self, shard_id: str, files: DataFiles) -> None:
+        position = self._copy.position
+        try:
+            if trouble := await files.keep_copy("-".join(map(str, position))):
+                log.error(
+                    "shard %s has gone on without this node's data, and this node follows no primary until it"
+                    " has saved that data: %s. Make room, or restart it without its data files",
+                    shard_id,
+                    trouble,
+                )
+                await self._jobs.pause(RETRY_MS)
+            else:
+                self._saved = shard_id, position
+        finally:
+            self._is_saving = False
+        self._on_saved()
