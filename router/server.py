@@ -19,6 +19,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -41,6 +42,7 @@ from node.cluster.member import ClusterMember
 from node.cluster.own_host import OwnHost
 from node.cluster.settings import ClusterSettings
 from node.cluster.tags import ClusterTags, ConnectedPeers
+from node.command_table import CommandSpec
 from node.commands import all_commands
 from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
@@ -50,6 +52,7 @@ from node.context import InfoSection
 from node.databases import MemberDatabases, stored_count
 from node.engine.memory.alloc import keep_pages
 from node.engine.proxy.pump import ProxyPump
+from node.engine.requests.reply import OK, Reply
 from node.engine.requests.session import Session
 from node.engine.sockets.fatal_signals import report_clients_of
 from node.engine.sockets.pump import boottime_ms
@@ -161,7 +164,7 @@ class Router:
         self._redirected = RedirectedClients(config.integer(PROXY_PORT))
         self._siblings = SiblingLinks(config, service) if config.integer(OWN_PORT) else None
         commands = router_commands(all_commands(), self._redirected.on_slots_asked)
-        commands = map(self._whole_server.extend, commands)
+        commands = map(self._whole_server.extend, map(self._with_announcement, commands))
         if self._siblings is not None:
             commands = map(self._siblings.extend, map(SiblingClients(self._siblings).extend, commands))
         self.engine = assemble_engine(
@@ -258,6 +261,18 @@ class Router:
         self.proxy.gone(session)
         self.meter.closed_clients.on_close(session)
         self._redirected.on_close(session)
+        self.proxy.loading.note_restore(session, is_running=False)
+
+    def _with_announcement(self, spec: CommandSpec) -> CommandSpec:
+        """A router's row for this command. Of BACKUP, it answers only ANNOUNCE."""
+
+        def announce(session: Session, _args: list[bytes]) -> Reply:
+            self.proxy.loading.note_restore(session, is_running=True)
+            return OK
+
+        if spec.name == "backup|announce":
+            return replace(spec, handler=announce)
+        return replace(spec, subcommands=tuple(map(self._with_announcement, spec.subcommands)))
 
     def clock_us(self) -> int:
         return time.time_ns() // 1_000

@@ -1,15 +1,16 @@
 """Loads a backup into a running cluster with any shards and any kinds of databases.
 
 rehearse   only if the cluster may have keys: verify the backup, and that it fits
-open       every primary begins to answer LOADING
+open       every primary begins to answer LOADING, and then every replica and router
 load       each receives the files that may hold keys of its slots, and keeps those keys
-commit     all serve again
+commit     the primaries and routers serve again
 wait       until the replicas and the files have the data
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -24,6 +25,7 @@ from client.inspection.node_view import NodeView
 from client.resp import as_bytes, encode_command
 from client.text import many
 from client.topology import Address
+from deploy.backups.announcing import announce_restore
 from deploy.backups.backup import Members, find_primaries
 from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum
@@ -156,9 +158,7 @@ async def fill(address: Address, source: BackupSource, reporter: Reporter) -> No
         Failed: the restore failed. The cluster is empty again, unless the message says otherwise.
     """
     left_out = await missing_state(address, source)
-    members = Members(address)
-    filled = await _fill(members, source, reporter, INTO_EMPTY)
-    await _until_whole(members, filled, source, reporter)
+    await _fill_copies(Members(address), source, reporter, INTO_EMPTY)
     name_left_out(left_out, source, reporter)
 
 
@@ -168,7 +168,7 @@ async def replace_all(address: Address, source: BackupSource, reporter: Reporter
     order = RestoreOrder(replaces=True)
     primaries = await _ask_primaries(members, order, reporter)
     await trio.to_thread.run_sync(rehearse, source, order, primaries, reporter)
-    await _until_whole(members, await _fill(members, source, reporter, order), source, reporter)
+    await _fill_copies(members, source, reporter, order)
 
 
 # -- before anything changes
@@ -246,18 +246,26 @@ async def _perform(
     reporter: Reporter,
 ) -> None:
     if order is not None:
-        filled = await (_replace if order.replaces else _fill)(members, source, reporter, order)
-        await _until_whole(members, filled, source, reporter)
+        await _fill_copies(members, source, reporter, order, explains=order.replaces)
     await apply_state(await members.answering(), state, reporter)
 
 
+async def _fill_copies(
+    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, *, explains: bool = False
+) -> None:
+    """Fills the primaries, and waits for the replicas and the files. `explains`: see `_replace`."""
+    with ExitStack() as replicas:
+        filled = await (_replace if explains else _fill)(members, source, reporter, order, replicas)
+        await _until_whole(members, filled, source, reporter)
+
+
 async def _replace(
-    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder
+    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, replicas: ExitStack
 ) -> list[_Filled]:
     """Like `_fill`, but a failure says what has become of the old keys."""
     await _ask_primaries(members, order, reporter)  # the rehearsal may have taken long
     try:
-        return await _fill(members, source, reporter, order)
+        return await _fill(members, source, reporter, order, replicas)
     except PartlyRestored:
         raise
     except (Failed, KeyboardInterrupt) as error:
@@ -268,12 +276,15 @@ async def _replace(
 
 
 async def _fill(
-    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder
+    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, replicas: ExitStack
 ) -> list[_Filled]:
+    """`replicas`: until it closes, a replica without the restored data answers LOADING."""
     primaries = await _open(members, reporter, order.words())
     had_keys = [bool(each.facts.get("keys")) and not order.needs_empty_cluster for each in primaries]
+    routers = ExitStack()
     try:
         _check_databases(primaries, source, order)
+        await announce_restore(primaries[0].address, replicas=replicas, routers=routers)
         strays = await _load(primaries, source, reporter)
         _check_counts(primaries, source)
         await _adopt_databases(primaries, reporter)
@@ -283,6 +294,7 @@ async def _fill(
         advice = ". The cluster is empty again: retry the restore" if order.needs_empty_cluster else ""
         raise Failed(f"{error}{advice}") from None
     finally:
+        routers.close()
         close_all(primaries)
     _warn(primaries, source, strays, reporter)
     _summarize(primaries, source, reporter)

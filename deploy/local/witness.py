@@ -12,6 +12,7 @@ from typing import Final
 import trio
 
 from client.ports import reserve_ports
+from deploy.local.access.tls_files import read_drop_in_tls
 from deploy.local.adoption import Adopted, running_as
 from deploy.local.child import Spawner, log_path
 from deploy.local.launched import Launched
@@ -96,4 +97,6 @@ def _without_clients(plan: ClusterPlan) -> ClusterPlan:
         port = reserve_ports(1).start
 
     settings = tuple(each for each in plan.settings if _FOR_CLIENTS.isdisjoint(last_settings([each])))
+    if read_drop_in_tls(plan.directory) is not None:  # it may have a plain port beside its TLS port
+        settings = (*settings, "port=0")
     return replace(plan, router_port=port, own_ports=(), memcached_port=0, endpoints=None, settings=settings)

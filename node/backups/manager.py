@@ -132,6 +132,7 @@ class Backups:
         self._incoming: ShardRestore | None = None
         self._place: Place | None = None  # our shard and slots at the start of the restore
         self._reader: Session | None = None  # the client that is blocked in BACKUP READ
+        self._announcers: set[Session] = set()  # of a restore at our primary
         self._woken = trio.Event()
 
     @property
@@ -319,6 +320,12 @@ class Backups:
                 data.give_up_replaced(keeps_others=any(map(keyspace.size, range(keyspace.shown_count))))
         return status
 
+    def announce(self, session: Session) -> Reply:
+        """BACKUP ANNOUNCE: a replica's clients get LOADING until it has the restored data."""
+        self._announcers.add(session)
+        self._replication.data.note_restore(is_awaited=True)
+        return OK
+
     def begin_file(self, session: Session, name: str, chosen: Ranges | None, *, strays: bool) -> Reply:
         """BACKUP FILE: names the file that the following BACKUP WRITE commands carry."""
         self._fill(session, lambda incoming: incoming.begin_file(name, chosen, strays=strays))
@@ -409,11 +416,17 @@ class Backups:
         """Ends the backup or restore of a session that has closed."""
         self.local.on_close(session)
         self._end(session)
+        if session in self._announcers:
+            self._announcers.remove(session)
+            self._replication.data.note_restore(is_awaited=bool(self._announcers))
 
     def abandon_restore(self) -> None:
         """Call it before a shutdown, which can neither save nor hand over the old keys during a restore."""
         if self._incoming is not None:
             self._end(self._session)
+        if self._announcers:
+            self._announcers.clear()
+            self._replication.data.note_restore(is_awaited=False)
 
     async def run(self) -> None:
         """Advances the current backup or restore, until cancelled."""

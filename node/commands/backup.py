@@ -137,6 +137,10 @@ def finish(session: Session, _args: list[bytes]) -> Reply:
     return node_of(session).backups.finish(session)
 
 
+def announce(session: Session, _args: list[bytes]) -> Reply:
+    return node_of(session).backups.announce(session)
+
+
 def commit(session: Session, _args: list[bytes]) -> Reply:
     return node_of(session).backups.commit(session)
 
@@ -155,6 +159,10 @@ COMMANDS = (
                 "backup|adopt", 3, _KEPT, handler=adopt, arguments="node-id:string", audit=True,
                 complexity="O(N) in the bytes that are copied",
                 summary="Copies the parts of backups that another node keeps, because it is about to leave.",
+            ),
+            _backup(
+                "backup|announce", 2, _KEPT, handler=announce, internal_flags="on_router",
+                summary="Makes a replica or router answer LOADING for a restore, until this connection ends.",
             ),
             _backup(
                 "backup|begin", -2, _OUT, handler=begin, arguments="[SAVE]", audit=True,

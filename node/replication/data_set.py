@@ -72,6 +72,7 @@ class DataSet:
         self._has_deleted = False  # the present restore cannot bring back the keys that it replaces
         self._guards_old_keys = False  # during a restore: keys from before it may be served again
         self._has_source = False
+        self._awaits_restore = False
         self._resting_offset = 0  # where the stream must stay while nobody may write
         config.after_change("replica-serve-stale-data", self._apply_modes)
 
@@ -96,8 +97,15 @@ class DataSet:
         self._has_source = following
         self._apply_modes()
 
+    def note_restore(self, *, is_awaited: bool) -> None:
+        """Records whether our primary is being restored. It drops our link until it has the new data."""
+        self._awaits_restore = is_awaited
+        self._apply_modes()
+
     def _apply_modes(self) -> None:
         engine, (_, reads, writer) = self._engine, MODES[self.copy.state]
+        if self._awaits_restore and self.copy.state in (CopyState.UNLINKED, CopyState.HIDDEN):
+            reads = Reads.LOADING
         engine.loading = reads is Reads.LOADING
         # Eviction would take the keys of other databases. And the DEL for a restored key that expires
         # would delete the old key of that name in the AOF and on the replicas.

@@ -64,8 +64,9 @@ def routings_of(registry: Registry, specs: Iterable[CommandSpec]) -> bytes:
         for spec in (parent, *parent.subcommands):
             command = registry.get(spec.name)
             routing = routing_of(spec)
+            is_served = routing != OWN or stays(parent) or "on_router" in spec.internal_flags
             if command is not None:
-                numbers[command.number] = REFUSED if routing == OWN and not stays(parent) else routing
+                numbers[command.number] = routing if is_served else REFUSED
     routings = bytearray(max(numbers, default=0) + 1)
     for number, routing in numbers.items():
         routings[number] = routing

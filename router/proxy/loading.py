@@ -4,6 +4,8 @@ The router asks each new process that leads a shard, until it has its data. So a
 nothing. A failover is no loading, because the proxy hides it. Nor is a shard that is down: the clients of the
 other shards must still pass their health checks.
 
+A restore into a running cluster changes no process, so it announces itself (BACKUP ANNOUNCE).
+
 A drop-in's PING also gets the MISCONF of a primary, as with Redis. One shard is enough, because the others
 may be idle, and notice nothing of the same full disk. Only a primary that gossips a failed disk is asked.
 """
@@ -24,12 +26,14 @@ from client.login import acting_as
 from client.topology import parse_fields
 from node.config.siblings import Siblings
 from node.engine.proxy.forwarding import pass_pings_to_python
+from node.engine.proxy.redirecting import refuse_pings
 from node.network.endpoints import member_address
 from router.proxy.retries import gather
 
 if TYPE_CHECKING:
     from gossip.topology import MemberView, Topology
     from node.context import ProcessContext
+    from node.engine.requests.session import Session
 
 LOADING: Final = "LOADING Redis is loading the dataset in memory"
 ANSWER_MS: Final = 2_000
@@ -77,6 +81,7 @@ class LoadingWatch:
         self._served_by: dict[str, tuple[str, int]] = {}  # the process that has had a shard's data last
         self._loading: set[str] = set()  # the shards that were loading at their last answer
         self._disk_error = ""  # of a primary, in the last round
+        self._announcers: set[Session] = set()  # of a restore
         self._due = trio.Event()  # set to begin the next round at once
         self._next_round = trio.Event()  # set at the end of a round that has not begun yet
 
@@ -95,6 +100,15 @@ class LoadingWatch:
         pass_pings_to_python(bool(self._last_error()))
         if self._has_questions():
             self._due.set()
+
+    def note_restore(self, session: Session, *, is_running: bool) -> None:
+        """This connection has announced a restore, or has closed."""
+        if is_running == (session in self._announcers):
+            return
+
+        self._announcers ^= {session}
+        refuse_pings(bool(self._announcers))
+        pass_pings_to_python(bool(self._last_error()))
 
     async def is_loading(self) -> bool:
         """Asks the nodes again before it says yes: the client may know that they are ready."""
@@ -147,6 +161,8 @@ class LoadingWatch:
         return [each for each in self._primaries.values() if each.last_choice and _is_running(each)]
 
     def _seems_loading(self) -> bool:
+        if self._announcers:
+            return True
         if not self._primaries:  # scripts wait for an ordinary router's PONG, and then assign the slots
             return self._router.config.flag("router-hide-cluster")
         if len(self._loading) == len(self._primaries):

@@ -266,6 +266,7 @@ class Proxy:
         self._monitoring = Monitoring(
             process_with(engine), self.states, self._retries, self._begin_task, data_commands, siblings
         )
+        self.loading = self._monitoring.loading
         self._primaries = AllPrimaries(
             pump,
             self.states,
@@ -397,7 +398,7 @@ class Proxy:
     def apply_topology(self, topology: Topology) -> None:
         """Updates the routes. Call it together with the engine's update, without awaiting in between."""
         self._confirmations.apply_topology(topology)
-        self._monitoring.loading.apply_topology(topology)
+        self.loading.apply_topology(topology)
         before = self._topology or topology
         self._topology = topology
         routers = [
@@ -455,7 +456,7 @@ class Proxy:
             if self._dump is not None:
                 self._begin_task(self._dump.saver.follow_nodes)
             if self._has_port():
-                nursery.start_soon(self._monitoring.loading.run)
+                nursery.start_soon(self.loading.run)
             task_status.started()
 
             ticked_ms = 0

@@ -148,7 +148,7 @@ ADMINISTRATIVE = """
     hotkeys|get hotkeys|reset hotkeys|start hotkeys|stop latency|doctor latency|graph latency|history
     latency|latest latency|reset save bgsave bgrewriteaof replicaof slaveof failover psync sync replconf
     backup|begin backup|commit backup|drop backup|file backup|finish backup|hold backup|keep backup|list
-    backup|adopt backup|parts
+    backup|adopt backup|announce backup|parts
     backup|open backup|prepare backup|read backup|restore backup|seal backup|write follow|ack follow|fence
     follow|start follow|status follow|stop follow|sync follow|ticket cluster|addslots cluster|addslotsrange
     cluster|addshard cluster|assignslots cluster|bumpepoch cluster|count-failure-reports cluster|delslots

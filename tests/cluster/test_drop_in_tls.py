@@ -2,7 +2,8 @@
 
 import socket
 import ssl
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from client.tls import MEMBER_NAME, as_member, trusting
 from deploy.local.access.tls_files import member_file
 from deploy.local.record import existing_record
 from tests.cluster.asking import last
+from tests.cluster.dumping import dump_of_redis
 from tests.cluster.local import grapevine
 from tests.support.certificates import Authority
 from tests.support.oracle import RedisServer
@@ -212,3 +214,21 @@ def test_status_at_the_plain_port_reaches_the_nodes_or_says_how(owner):
     hidden.rename(owner.home / "tls/drop-in.json")
     assert (done.returncode, done.stdout) == (1, "")
     assert f"--port {owner.tls_port}" in " ".join(done.stderr.split())
+
+
+@pytest.mark.long
+def test_the_plain_port_stays_closed_until_a_start_has_restored(owner):
+    owner.edit({})
+    owner.up("--replicas", "0")
+    last(owner.port, "SET day replaced")
+    owner.run("down")
+
+    dump_of_redis(backup := owner.folder / "backup.rdb", "restored")
+    days = set()
+    with ThreadPoolExecutor(1) as pool:
+        start = pool.submit(owner.up, "--restore", str(backup))
+        while not start.done():
+            with suppress(OSError):  # it is closed
+                days.add(last(owner.port, "GET day"))
+        start.result()
+    assert days | {last(owner.port, "GET day")} == {"restored"}

@@ -27,6 +27,14 @@ cdef bytes MIXED = (
     b"ERR at this port, a transaction is either about the router and the connection, or about the cluster's data, scripts and channels:"
     b" send this command outside MULTI"
 )
+cdef bytes LOADING = b"LOADING Redis is loading the dataset in memory"
+cdef bint _refuses_pings = False
+
+
+def refuse_pings(bint refuses):
+    """For the time of a restore (router/proxy/loading.py)."""
+    global _refuses_pings
+    _refuses_pings = refuses
 
 
 cdef class RedirectedClient(Client):
@@ -74,8 +82,8 @@ cdef class RedirectedClient(Client):
 
         if self.first != self.next:
             return self._wait_for_replies(0)
-        if is_mixed:
-            self._reject(command, MIXED)
+        if is_mixed or (_refuses_pings and command is not None and command.name == "ping" and not must_log_in(self)):
+            self._reject(command, MIXED if is_mixed else LOADING)
             taken_bytes[0] = size
             return TAKEN
 
