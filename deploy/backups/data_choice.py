@@ -6,6 +6,7 @@ The first row that matches applies:
     --restore of a backup not yet loaded, or an interrupted load    that backup
     a new cluster, with a drop-in's dump beside Redis's data        the dump if it replaces that; else refuse
     a new cluster                                                   Redis's log, else its dump
+    the dump was deleted, and the nodes save only for it            nothing
     no usable data at the nodes                                     the dump
     another dump that is damaged, empty or beside a log             refuse
     another dump, such as an older backup                           the dump
@@ -88,6 +89,7 @@ class Found:
         original: that of the file which was at Redis's path before the dump.
         first_restore, restored, dumped, passed, replaces: see DataHistory.
         has_log: `appendonly` is on.
+        saves_only_for_dump: the nodes have neither `save` rules nor a log.
         is_dump_final: the dump was written after the nodes had ended.
         has_other_members: nodes elsewhere may be serving the data.
         has_lost_members: the cluster must be formed anew, and its new nodes cannot serve the old ones' files.
@@ -108,6 +110,7 @@ class Found:
     passed: str = ""
     replaces: tuple[str, ...] = ()
     has_log: bool = False
+    saves_only_for_dump: bool = False
     is_dump_final: bool = False
     has_other_members: bool = False
     has_lost_members: bool = False
@@ -249,6 +252,9 @@ def _unasked(found: Found) -> Choice | Refusal:
     if found.has_other_members:
         return _serve_nodes(found)
 
+    if _is_emptied(found):
+        paths = tuple(copy.path for node in found.nodes for copy in node.copies)
+        return Choice(moved=paths, notes=("warning: the dump was removed, so the drop-in starts empty",))
     if dump is not None and not _newest(found):
         return _load(found, dump, f"warning: the nodes have no usable data, so {dump.path} is loaded")
     if found.has_lost_members and _newest(found):
@@ -256,6 +262,13 @@ def _unasked(found: Found) -> Choice | Refusal:
     if dump is not None and _is_dump_newest(found):
         return _load(found, dump, f"warning: {dump.path} is newer than the nodes' files, so it is loaded")
     return _lost_shard(found) or _serve_nodes(found)
+
+
+def _is_emptied(found: Found) -> bool:
+    """Without rules or a log, the nodes' files are as old as the dump. They must not outlive it."""
+    is_removed = found.dump is None and bool(found.own)
+    is_twin = bool(_newest(found)) and not _has_gone_on(found, found.dumped)
+    return found.saves_only_for_dump and is_removed and is_twin
 
 
 def _only_log_damaged(found: Found) -> Refusal | None:
@@ -295,12 +308,16 @@ def _is_dump_newest(found: Found) -> bool:
 
 def _has_dump_all(found: Found) -> bool:
     """Whether it is sound, and no node has gone on since."""
-    position = _position_of_dump(found)
-    has_gone_on = any(
+    has_gone_on = _has_gone_on(found, _position_of_dump(found))
+    return found.dump is not None and not found.dump.damage and not has_gone_on
+
+
+def _has_gone_on(found: Found, position: Position) -> bool:
+    """Whether the nodes may have later data than that at this position."""
+    return any(
         copy.point is None or copy.point.is_after(position.get(shard, NOWHERE))
         for shard, copy in _newest(found).items()
     )
-    return found.dump is not None and not found.dump.damage and not has_gone_on
 
 
 def _for_new_members(found: Found) -> Choice | Refusal:

@@ -24,7 +24,14 @@ from client.inspection.dump import abandoned_dump
 from client.save_request import save_now
 from deploy.backups.backup_files import find_source
 from deploy.backups.dump_at_stop import convert, files_of
-from deploy.backups.dump_place import check_place_of_redis, last_place, original_stamp
+from deploy.backups.dump_place import (
+    check_writable,
+    find_neighbours,
+    is_path_wanted,
+    is_still_served,
+    last_place,
+    original_stamp,
+)
 from deploy.backups.restore import replace_all
 from deploy.backups.setting_aside import SettingAside
 from deploy.backups.start_data import StartData, for_other_cluster, for_stopped_drop_in
@@ -87,6 +94,7 @@ class DumpAtStart(Companion):
         self._record = self._stored or DumpRecord(self._name)
         self._had_dump = origin is Stage.CREATING or read_history(plan.directory).has_dump
         self._has_dump = self._had_dump if options.has_dump is None else options.has_dump
+        self._wants_path = False  # that of Redis, also while Redis still has it, or there is no dump
         self._aside: SettingAside | None = None
         self._first_dump_due = trio.Event()
         self._first_dump_ended = trio.Event()
@@ -159,19 +167,43 @@ class DumpAtStart(Companion):
             redis_path = str(Path(redis.text("dir")).resolve() / self._name)
         before = last_place(self._options, self._stored, redis_path, self._name)
 
-        wish = self._options.keeps_dump_path
-        kept_path = before.keeps_path or read_history(self._directory).keeps_path
-        keeps_path = kept_path if wish is None and self._origin is not Stage.CREATING else bool(wish)
+        self._wants_path = self._is_path_wanted(before, redis_path, redis)
+        keeps_path = self._wants_path and self._has_dump and not self._must_wait(before, redis_path, redis)
         record = replace(before, name=self._name, redis_path=redis_path, keeps_path=keeps_path, loading="")
         has_moved = record.path(self._directory) != before.path(self._directory)
-        if keeps_path and self._has_dump:
-            warnings = check_place_of_redis(redis_path, redis)
-            self.notes += warnings if has_moved else []
+        if keeps_path:
+            check_writable(redis_path)
+            neighbours = find_neighbours(redis_path, redis)
+            if neighbours.has_owner:
+                raise Failed(
+                    f"a Redis still saves in {Path(redis_path).parent}: stop it, or start with"
+                    " --no-keep-dump-path"
+                )
+            self.notes += neighbours.warnings if has_moved else ()
 
         if has_moved or not keeps_path or self._origin is Stage.CREATING:
             record = replace(record, original=original_stamp(redis_path))
         self._record = record
         return before
+
+    def _is_path_wanted(self, before: DumpRecord, redis_path: str, redis: Config | None) -> bool:
+        if (wish := self._options.keeps_dump_path) is not None:
+            return wish
+        if self._origin is Stage.CREATING:
+            return is_path_wanted(redis_path, redis)
+        return before.keeps_path or read_history(self._directory).keeps_path
+
+    def _must_wait(self, before: DumpRecord, redis_path: str, redis: Config | None) -> bool:
+        """Whether a Redis still owns its path. A dump that is there, or is ordered there, does not wait."""
+        is_new = self._origin is Stage.CREATING
+        if self._options.keeps_dump_path or (before.keeps_path and not is_new):
+            return False
+        if redis is not None and (is_new or not self._had_dump):
+            return find_neighbours(redis_path, redis).has_owner or is_still_served(redis_path, redis)
+
+        # A Redis that we have run beside may only be restarting, unless we have taken its port.
+        ports = {redis.integer("port"), redis.integer("tls-port")} if redis else set()
+        return self._had_dump and self._plan.router_port not in ports
 
     # ---- before the processes start ----------------------------------------------------------------------
 
@@ -235,9 +267,8 @@ class DumpAtStart(Companion):
 
     def _history(self) -> DataHistory:
         history = read_history(self._directory) if self._origin is Stage.ADOPTING else self.data.history()
-        return replace(
-            history, has_dump=self._has_dump, keeps_path=self._record.keeps_path and not self._has_dump
-        )
+        awaits_path = self._wants_path and not self._record.keeps_path
+        return replace(history, has_dump=self._has_dump, keeps_path=awaits_path)
 
     def _tidy(self) -> list[str]:
         """Removes surplus copies, and a dump that no longer changes: a job must not copy old data."""

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import re
+import socket
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +17,7 @@ from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.login import Login, acting_as
-from client.ports import LOCAL_HOST
+from client.ports import LOCAL_HOST, can_bind
 from client.tls import using_tls
 from client.topology import Address
 from deploy.local.processes import PROC, command_line
@@ -68,43 +69,95 @@ def original_stamp(redis_path: str) -> Stamp | None:
         return None
 
 
-def check_place_of_redis(redis_path: str, redis: Config | None) -> list[str]:
-    """Returns warnings about a dump at this path. `redis`: the replaced server's configuration, if known.
+def is_path_wanted(redis_path: str, redis: Config | None) -> bool:
+    """Whether a new drop-in is to keep its dump at Redis's path, although no option says so.
 
-    Raises:
-        Failed: it cannot be written, or a Redis still writes it.
+    Without a `dir` line or a dump, that path is merely in the current directory. Where no file is, and we
+    cannot write one, no job can copy old data.
     """
+    is_named = redis is not None and "dir" in redis.given
+    return os.path.lexists(redis_path) or (is_named and _is_writable(Path(redis_path).parent))
+
+
+def check_writable(redis_path: str) -> None:
+    """Raises Failed if the dump cannot be at this path."""
     directory = Path(redis_path).parent
     if not redis_path:
         raise Failed("--keep-dump-path: name Redis's configuration file with --config")
-    if not os.access(directory, os.W_OK | os.X_OK):
+    if not _is_writable(directory):
         raise Failed(
             f"cannot write the dump in {directory}: run as Redis's user, or start with --no-keep-dump-path"
         )
 
-    name = Path(redis_path).name
+
+def _is_writable(directory: Path) -> bool:
+    return os.access(directory, os.W_OK | os.X_OK)
+
+
+@dataclass(frozen=True, slots=True)
+class Neighbours:
+    """The servers that save in the directory of Redis's dump.
+
+    Attributes:
+        has_owner: one of them writes that very file.
+        warnings: about those that do not tell the name of their file.
+    """
+
+    has_owner: bool = False
+    warnings: tuple[str, ...] = ()
+
+
+def find_neighbours(redis_path: str, redis: Config | None) -> Neighbours:
+    """`redis`: the replaced server's configuration, if known."""
+    path = Path(redis_path)
     own_ports = {redis.integer("port"), redis.integer("tls-port")} - {0} if redis else set()
     password = redis.text("requirepass") if redis else ""
+
     warnings = []
-    for pid, port in _servers_in(directory):
-        its_name = name if port in own_ports else trio.run(_ask_dbfilename, port, password)
-        if its_name == name:
-            raise Failed(f"a Redis still saves in {directory}: stop it, or start with --no-keep-dump-path")
+    for pid, port in _servers_in(path.parent):
+        its_name = path.name if port in own_ports else trio.run(_ask_dbfilename, port, password)
+        if its_name == path.name:
+            return Neighbours(has_owner=True)
         if its_name is None:
             warnings.append(
-                f"warning: another Redis (process {pid}) saves in {directory}. Its dbfilename must not"
-                f" be {name}"
+                f"warning: another Redis (process {pid}) saves in {path.parent}. Its dbfilename must not"
+                f" be {path.name}"
             )
-    return warnings
+    return Neighbours(warnings=tuple(warnings))
+
+
+def is_still_served(redis_path: str, redis: Config) -> bool:
+    """Whether a server at a port of this configuration may save at this path.
+
+    That finds what `find_neighbours` cannot see: another user's Redis, or another drop-in.
+    """
+    ports = (redis.integer(name) for name in ("port", "tls-port") if name in redis.given)
+    return any(trio.run(_may_save_at, port, Path(redis_path)) for port in ports if port)
+
+
+async def _may_save_at(port: int, path: Path) -> bool:
+    """A server that does not tell us its file counts, because it has the port of this one."""
+    if can_bind(port, socket.SOCK_STREAM, LOCAL_HOST):
+        return False
+
+    folder = await _ask(port, "dir", Login())
+    name = await _ask(port, "dbfilename", Login())
+    return folder is None or name is None or Path(folder, name) == path
 
 
 async def _ask_dbfilename(port: int, password: str) -> str | None:
     """None if the Redis at this port of the machine does not tell us."""
     for login in (Login(), Login(password=password)) if port else ():
-        with acting_as(login), using_tls(None), suppress(NoAnswer):
-            match await call(Address(LOCAL_HOST, port), "CONFIG", "GET", "dbfilename"):
-                case [_, bytes(name)]:
-                    return os.fsdecode(name)
+        if (name := await _ask(port, "dbfilename", login)) is not None:
+            return name
+    return None
+
+
+async def _ask(port: int, parameter: str, login: Login) -> str | None:
+    with acting_as(login), using_tls(None), suppress(NoAnswer):
+        match await call(Address(LOCAL_HOST, port), "CONFIG", "GET", parameter):
+            case [_, bytes(value)]:
+                return os.fsdecode(value)
     return None
 
 

@@ -23,6 +23,7 @@ from deploy.local.drop_in import data_of_redis, files_of_redis
 from deploy.local.encryption_key import key_file_in_use
 from deploy.local.first_start import first_backup
 from deploy.local.member_states import decided_settings, has_lost_members, has_outside_members
+from deploy.operations.stopping import saves_data
 from node.backups.dump_label import NOWHERE, Position
 from router.dump.history import DataHistory, read_history
 from router.dump.node_files import find_node_files, latest_position, snapshot_paths
@@ -144,8 +145,9 @@ def for_stopped_drop_in(
         passed=dump.digest if dump and is_passed else history.passed,
         replaces=history.replaces or _replaced_before_history(before, of_redis),
         has_log=survey.config.flag("appendonly"),
+        saves_only_for_dump=not (saves_data(survey.config.shown()) or before.is_disputed),
         is_dump_final=bool(before.stopped_files) and before.stopped_files == before.node_files,
-        has_other_members=has_outside_members(last_plan),
+        has_other_members=has_outside_members(last_plan, only_nodes=True),
         has_lost_members=has_lost_members(last_plan),
     )
     return _verified(options, _with_one_name(found), files)
@@ -153,15 +155,16 @@ def for_stopped_drop_in(
 
 def _survey_of(plan: ClusterPlan, record: DumpRecord, naming: Sequence[str]) -> NodeSurvey:
     """`naming`: the settings that name the nodes' files now. A start with --config renames them later."""
-    switch = [f"{name}={value}" for name, value in decided_settings(plan).items() if name == "appendonly"]
+    decided = decided_settings(plan)
+    saving = [f"{name}={decided[name]}" for name in ("appendonly", "save") if name in decided]
     names = [each for each in naming if each.startswith(("dbfilename=", "appenddirname="))]
     stopped = record.stopped_files
     return NodeSurvey(
         plan,
         files_of(plan),
-        shared_config(plan.directory, [*plan.settings, *switch]),
+        shared_config(plan.directory, [*plan.settings, *saving]),
         shared_config(plan.directory, names),
-        is_log_switched=bool(switch),
+        is_log_switched="appendonly" in decided,
         stopped=None if stopped is None else frozenset(each.digest for each in stopped.values()),
     )
 

@@ -43,7 +43,8 @@ def _add_drop_in(group: argparse._ArgumentGroup) -> None:
     group.add_argument(
         "--keep-dump-path", action=argparse.BooleanOptionalAction,
         help="a drop-in saves its dump where Redis did, so that backup jobs go on working. Redis's file is"
-        " kept as NAME.before-grapevine (default: as at the last start, at first no)",
+        " kept as NAME.before-grapevine (default: as at the last start; at first yes, unless that Redis"
+        " still runs)",
     )  # fmt: skip
     group.add_argument(
         "--dump", action=argparse.BooleanOptionalAction,

@@ -7,6 +7,7 @@ from client.ports import BUS_OFFSET
 from client.topology import is_loopback
 from deploy.local.encryption_key import key_file_in_use
 from deploy.local.plan import ClusterPlan, ProcessPlan
+from gossip.messages import Meta
 from gossip.saved_state import SavedState
 from gossip.settings_register import SETTINGS_REGISTER, Settings
 from gossip.state import STATE_FILE, StateError, decode_state
@@ -46,10 +47,10 @@ def any_state_shows(plan: ClusterPlan, holds: Callable[[SavedState], bool]) -> b
     return any(state_shows(plan, each, holds) for each in plan.processes())
 
 
-def has_outside_members(plan: ClusterPlan) -> bool:
+def has_outside_members(plan: ClusterPlan, *, only_nodes: bool = False) -> bool:
     """Whether the state files list a member that the launcher does not start, or cannot be read."""
     try:
-        return bool(_outside_hosts(plan))
+        return any(each.kind == "node" or not only_nodes for each in _outsiders(plan))
     except Failed:
         return True
 
@@ -57,12 +58,12 @@ def has_outside_members(plan: ClusterPlan) -> bool:
 def has_remote_members(plan: ClusterPlan) -> bool:
     """Whether the state files list such a member at another address than the loopback."""
     try:
-        return not all(map(is_loopback, _outside_hosts(plan)))
+        return not all(is_loopback(each.host) for each in _outsiders(plan))
     except Failed:  # the node reports it, and meanwhile no port must open
         return False
 
 
-def _outside_hosts(plan: ClusterPlan) -> list[str]:
+def _outsiders(plan: ClusterPlan) -> list[Meta]:
     """A member that is down counts, because it may return. Raises Failed."""
     states = _states_of(plan)
 
@@ -71,7 +72,7 @@ def _outside_hosts(plan: ClusterPlan) -> list[str]:
     hosts = {state.address[0] for state in states if state.address}
     own |= {(host, each.port + BUS_OFFSET) for host in hosts for each in plan.processes()}
     listed = (each for state in states for each in (*state.members, *state.former) if each.status != "left")
-    return [each.meta.host for each in listed if own.isdisjoint((each.member, each.meta.bus_address))]
+    return [each.meta for each in listed if own.isdisjoint((each.member, each.meta.bus_address))]
 
 
 def has_lost_members(plan: ClusterPlan) -> bool:

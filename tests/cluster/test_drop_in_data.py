@@ -5,9 +5,13 @@ import shutil
 import signal
 import subprocess
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
 
+from client.topology import Address
+from deploy.backups.restore import RestoreWish, restore
+from node.backups.restore_order import RestoreOrder
 from tests.cluster import two_versions
 from tests.cluster.asking import last
 from tests.cluster.dumping import DropIn, day_at, day_in, dump_of_redis, write_day
@@ -40,7 +44,7 @@ def remove_directory(path):
     "options", [(), ("--replicas", "0", "--at-rest-encryption")], ids=["replica", "encrypted"]
 )
 def test_the_dump_stands_in_for_the_nodes_files(drop_in, options):
-    drop_in.start("--keep-dump-path", *options)
+    drop_in.start(*options)
     for harm in (flip_a_bit, os.unlink, remove_directory):
         write_day(drop_in.port, harm.__name__)
         drop_in.stop()
@@ -107,7 +111,7 @@ def test_forming_anew_is_repeated_after_a_failure(drop_in):
 @pytest.mark.parametrize("shards", ["1", "2"])
 def test_a_fetched_dump_in_the_dumps_place_counts_as_a_save(drop_in, shards):
     drop_in.old_dump.unlink()
-    drop_in.start("--keep-dump-path", "--replicas", "0", "--shards", shards)
+    drop_in.start("--replicas", "0", "--shards", shards)
     write_day(drop_in.port, "first")
     drop_in.fetch_dump(backup := drop_in.home / "backup")
     write_day(drop_in.port, "fetched")
@@ -136,7 +140,7 @@ def test_a_new_directory_takes_the_dump_until_redis_writes_its_log_again(drop_in
         write_day(redis.port, "move")
     drop_in.configure("appendonly yes")
     for before, day in (("move", "second"), ("second", "third")):
-        drop_in.start("--keep-dump-path", "--replicas", "0")
+        drop_in.start("--replicas", "0")
         assert day_at(drop_in.port) == before
         write_day(drop_in.port, day)
         drop_in.stop()
@@ -162,8 +166,38 @@ def test_the_same_command_restores_once(drop_in):
         assert day_at(drop_in.port) == day
 
 
+@pytest.mark.parametrize("replicas", ["0", "1"])
+def test_a_router_that_has_moved_is_no_member_elsewhere(drop_in, replicas):
+    drop_in.start("--replicas", replicas)
+    moved = ("up", "--detach", "--drop-in", "--router-port", str(drop_in.port + 4))
+    for _ in range(2):
+        drop_in.stop()
+        for path in drop_in.snapshots:
+            path.unlink()
+        assert drop_in.run(*moved).returncode == 0
+        assert day_at(drop_in.port + 4) == "move"
+    assert len(list(drop_in.directory.glob("router-*"))) == 1
+
+
+def test_every_port_answers_loading_during_a_restore(drop_in):
+    drop_in.start()
+    ports = (drop_in.port, drop_in.node_port, drop_in.node_port + 1)
+    dump_of_redis(backup := drop_in.home / "backup.rdb", "restored")
+    replies = []
+
+    def look(text, *_):
+        if text.startswith("restoring"):
+            replies.extend(last(port, "PING") for port in ports)
+
+    wish = RestoreWish(RestoreOrder(replaces=True))
+    assert restore(Address("127.0.0.1", drop_in.port), [backup], None, Mock(progress=look), wish=wish) == 0
+    assert {each.split()[0] for each in replies} == {"LOADING"}
+    assert [last(port, "PING") for port in ports] == ["PONG"] * 3
+    assert day_at(drop_in.port) == "restored"
+
+
 def test_the_dump_can_be_turned_off_and_on(drop_in):
-    drop_in.start("--keep-dump-path", "--replicas", "0")
+    drop_in.start("--replicas", "0")
     drop_in.stop()
     for day, options in (("off", ["--no-dump"]), ("still", [])):
         assert "dump     none" in drop_in.start(*options)
@@ -179,7 +213,7 @@ def test_the_dump_can_be_turned_off_and_on(drop_in):
 
 def test_it_takes_over_beside_a_redis_with_another_dbfilename(drop_in):
     with RedisServer("--dir", str(drop_in.home), "--dbfilename", "other.rdb"):
-        assert "warning" not in drop_in.start("--keep-dump-path", "--replicas", "0")
+        assert "warning" not in drop_in.start("--replicas", "0")
 
 
 @needs_release

@@ -39,7 +39,7 @@ def drop_in(tmp_path):
 def test_the_jobs_of_an_owner_copy_the_present_data_from_the_old_path(drop_in):
     port, path = drop_in.port, drop_in.old_dump
     path.chmod(0o640)
-    assert "no longer changes" not in drop_in.start("--keep-dump-path")
+    assert "no longer changes" not in drop_in.start()
     for protocol in (2, 3):
         with Redis(port=port, protocol=protocol) as client:
             assert {"dir": str(path.parent), "dbfilename": path.name}.items() <= client.config_get().items()
@@ -82,7 +82,7 @@ def test_the_jobs_of_an_owner_copy_the_present_data_from_the_old_path(drop_in):
 @pytest.mark.extended
 def test_a_backup_job_may_use_a_transaction(drop_in):
     port, path = drop_in.port, drop_in.old_dump
-    drop_in.start("--keep-dump-path")
+    drop_in.start()
     for line in ("CONFIG GET dir dbfilename port masterauth", "LASTSAVE"):
         assert last(port, f"MULTI|{line}|EXEC") == [last(port, line)]
     assert "send it on its own" in last(port, "EVAL return(redis.call('lastsave')) 0")
@@ -99,9 +99,9 @@ def test_a_backup_job_may_use_a_transaction(drop_in):
 
 
 @pytest.mark.extended
-def test_without_the_option_the_old_dump_stays_and_failures_are_reported(drop_in):
+def test_with_the_option_the_old_dump_stays_and_failures_are_reported(drop_in):
     port, path = drop_in.port, drop_in.own_dump
-    assert "no longer changes" in drop_in.start()
+    assert "no longer changes" in drop_in.start("--no-keep-dump-path")
     assert "--keep-dump-path" in drop_in.run("status").stdout
     assert last(port, "CONFIG GET dir") == ["dir", str(path.parent)]
 
@@ -139,7 +139,7 @@ def test_without_the_option_the_old_dump_stays_and_failures_are_reported(drop_in
 
 @pytest.mark.long
 def test_shards_and_routers_share_one_dump_beside_a_log(drop_in):
-    port, path = drop_in.port, drop_in.own_dump
+    port, path = drop_in.port, drop_in.old_dump
     drop_in.configure("appendonly yes", 'save ""', "spread-databases 5")
     drop_in.start("--routers", "2", "--replicas", "0")
     assert drop_in.run("scale", "--shards", "3").returncode == 0
@@ -173,7 +173,7 @@ def test_the_way_back_of_a_redis_with_a_log(drop_in):
         write_day(redis.port, "move")
         assert "a Redis still saves" in drop_in.up("--keep-dump-path").stderr
     drop_in.configure("appendonly yes")
-    assert "only with appendonly no" in drop_in.start("--keep-dump-path")
+    assert "only with appendonly no" in drop_in.start()
     write_day(drop_in.port, "back")
     drop_in.stop()
 
@@ -193,12 +193,12 @@ def test_it_is_encrypted_and_works_with_a_password_and_tls(drop_in):
     drop_in.configure("requirepass secret", 'rename-command BGSAVE ""', 'rename-command CONFIG ""')
     assert "Redis cannot read it" in drop_in.start("--at-rest-encryption", "--tls")
     assert cli("SAVE") == b"OK"
-    saved = drop_in.own_dump.read_bytes()
+    saved = drop_in.old_dump.read_bytes()
     cli("DEL", "day")
     drop_in.stop()
-    assert {saved[:8], drop_in.own_dump.read_bytes()[:8]} == {b"GVSEALED"}
+    assert {saved[:8], drop_in.old_dump.read_bytes()[:8]} == {b"GVSEALED"}
 
-    drop_in.own_dump.write_bytes(saved)
+    drop_in.old_dump.write_bytes(saved)
     drop_in.start()
     cli("--rdb", drop_in.home / "plain.rdb")
     assert day_in(drop_in.home / "plain.rdb") == "move"
@@ -207,7 +207,7 @@ def test_it_is_encrypted_and_works_with_a_password_and_tls(drop_in):
 @pytest.mark.long
 @pytest.mark.parametrize("replicas", ["0", "1"])
 def test_a_dump_in_any_other_place_is_named_and_loaded_only_on_request(drop_in, replicas):
-    drop_in.start("--replicas", replicas)
+    drop_in.start("--no-keep-dump-path", "--replicas", replicas)
     for path in (drop_in.old_dump, drop_in.directory / f"node-{drop_in.node_port}/dump.rdb"):
         before = day_at(drop_in.port)
         drop_in.stop()
@@ -245,12 +245,12 @@ def test_an_earlier_file_of_a_node_is_kept_if_it_loses_and_served_if_all_nodes_h
         path.write_bytes(earlier)
     assert "older files than at the last dump" in drop_in.start()
     assert day_at(drop_in.port) == "move"
-    assert day_in(Path(f"{drop_in.own_dump}.set-aside")) == "accident"
+    assert day_in(Path(f"{drop_in.old_dump}.set-aside")) == "accident"
 
 
 @pytest.mark.long
 def test_a_damaged_dump_and_a_moved_directory_cost_no_data(drop_in):
-    drop_in.start()
+    drop_in.start("--no-keep-dump-path")
     write_day(drop_in.port, "later")
     drop_in.stop()
     drop_in.directory = shutil.copytree(drop_in.directory, drop_in.home / "moved", copy_function=shutil.copy)
@@ -267,7 +267,7 @@ def test_a_damaged_dump_and_a_moved_directory_cost_no_data(drop_in):
 
 @pytest.mark.long
 def test_the_dump_follows_the_configuration_and_the_option(drop_in):
-    drop_in.start("--keep-dump-path")
+    drop_in.start()
     drop_in.stop()
     path = drop_in.home / "monday.rdb"
     dump_of_redis(path, "monday")
@@ -291,7 +291,7 @@ def test_the_dump_follows_the_configuration_and_the_option(drop_in):
 def test_a_kill_during_a_load_or_a_save_loses_neither(drop_in, seed):
     rng = random.Random(seed)
     drop_in.configure(*['save ""'] * (seed % 2))
-    drop_in.start("--keep-dump-path")
+    drop_in.start()
     drop_in.stop()
 
     dump_of_redis(drop_in.old_dump, "copied")
@@ -313,7 +313,7 @@ def test_a_kill_during_a_load_or_a_save_loses_neither(drop_in, seed):
 
 @pytest.mark.long
 def test_a_copy_of_the_directory_leaves_the_dump_to_the_original(drop_in):
-    drop_in.start("--keep-dump-path")
+    drop_in.start()
     drop_in.stop()
     original = drop_in.directory
     copy = shutil.copytree(original, drop_in.home / "copy")
@@ -340,7 +340,7 @@ def test_a_copied_dump_does_not_destroy_a_later_save_that_nobody_saw(drop_in):
     router = find_running(record.plan(drop_in.directory), record)[f"router-{drop_in.port}"]
     for key in (record.launcher, router):
         send_signal(key, signal.SIGKILL)
-    dump_of_redis(drop_in.own_dump, "copied")
+    dump_of_redis(drop_in.old_dump, "copied")
     drop_in.signal_all(signal.SIGTERM)
     said = drop_in.start()
     assert day_at(drop_in.port) == "copied"
@@ -358,7 +358,7 @@ def test_a_log_without_rules_gives_a_dump_when_all_processes_get_the_signal(drop
     drop_in.start("--shards", shards)
     write_day(drop_in.port, "signals")
     drop_in.signal_all(signal.SIGTERM)
-    assert day_in(drop_in.own_dump) == "signals"
+    assert day_in(drop_in.old_dump) == "signals"
 
 
 @pytest.mark.long
@@ -370,14 +370,14 @@ def test_saves_need_no_permission_of_the_members(drop_in, shards, rule):
     assert last(port, f"ACL SETUSER members {rule}") == "OK"
     write_day(port, "save")
     assert last(port, "SAVE") == "OK"
-    assert day_in(drop_in.own_dump) == "save"
+    assert day_in(drop_in.old_dump) == "save"
 
     before = last(port, "LASTSAVE")
     wait_until(lambda: time.time() > before + 1.1)
     write_day(port, "bgsave")
     assert last(port, "BGSAVE") == "Background saving started"
     wait_until(lambda: last(port, "LASTSAVE") > before)
-    assert day_in(drop_in.own_dump) == "bgsave"
+    assert day_in(drop_in.old_dump) == "bgsave"
 
 
 @pytest.mark.long
@@ -391,8 +391,46 @@ def test_a_stop_in_the_middle_of_a_slot_move_reports_the_old_dump(drop_in):
     assert last(source, f"CLUSTER SETSLOT {slot} MIGRATING {last(target, 'CLUSTER MYID')}") == "OK"
     assert last(source, f"MIGRATE 127.0.0.1 {target} {{db0}}:a 0 5000") == "OK"
 
-    before = drop_in.own_dump.read_bytes()
+    before = drop_in.old_dump.read_bytes()
     assert "slots were moving" in drop_in.run("down").stderr
-    assert drop_in.own_dump.read_bytes() == before
+    assert drop_in.old_dump.read_bytes() == before
     drop_in.start()
     assert ask(drop_in.port, "GET a|GET b") == ["1", "2"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_seen", [True, False])
+def test_the_dump_waits_for_redis_to_retire(drop_in, is_seen):
+    """A Redis that works elsewhere, and has a password, stands for one of another user."""
+    beside = ("--router-port", str(drop_in.port + 4))
+    options = ("--dir", str(drop_in.home)) if is_seen else ("--requirepass", "secret")
+    with RedisServer(*options) as redis:
+        (drop_in.home / "redis.conf").write_text(f"port {redis.port}\ndir {drop_in.home}\n")
+        assert f"dump     {drop_in.own_dump}" in drop_in.start(*beside, "--replicas", "0")
+        write_day(drop_in.port + 4, "beside")
+        drop_in.stop()
+    drop_in.start(*beside)  # Redis may only be restarting
+    drop_in.stop()
+    assert drop_in.old_dump.read_bytes() == drop_in.original
+
+    drop_in.start("--router-port", str(redis.port))
+    assert day_at(redis.port) == "beside"
+    wait_until(lambda: day_in(drop_in.old_dump) == "beside")
+    assert not drop_in.own_dump.exists()
+
+
+@pytest.mark.long
+def test_without_rules_the_data_ends_with_the_dump(drop_in):
+    drop_in.configure('save ""')
+    drop_in.start()
+    last(drop_in.port, "FLUSHALL")
+    drop_in.stop()
+    drop_in.start()
+    assert day_at(drop_in.port) == "move"  # as in Redis
+
+    drop_in.old_dump.unlink()
+    for _ in range(2):
+        drop_in.stop()
+        drop_in.start()
+        assert day_at(drop_in.port) is None
+    assert list(drop_in.directory.glob("former-node-*/dump.rdb"))

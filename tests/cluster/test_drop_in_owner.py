@@ -147,7 +147,7 @@ def test_a_rolling_restart_follows_deleted_lines(server):
 def test_a_start_that_keeps_clients_out_gets_the_routers_vote(server):
     server.up(options=("--replicas", "0", "--no-restart"))
     server.ask("SET a saved|SAVE")
-    dump = server.home / "for-redis" / "dump.rdb"
+    dump = server.conf.with_name("dump.rdb")
     copy = dump.read_bytes()
     server.ask("SET a later")
 
@@ -173,7 +173,7 @@ def test_shutdown_saves_after_clients_have_changed_the_members_password(server):
     )
 
     server.shut_down(server.port, "two")
-    assert b"precious" in (server.home / "for-redis" / "dump.rdb").read_bytes()
+    assert b"precious" in server.conf.with_name("dump.rdb").read_bytes()
 
 
 def test_shutdown_save_at_a_router_that_ends_alone(server):

@@ -51,7 +51,7 @@ def counts_at(port):
 
 
 def dumped_counts(drop_in):
-    with redis_on(drop_in.own_dump) as port:
+    with redis_on(drop_in.old_dump) as port:
         counts = counts_at(port)
     assert counts == sorted(counts, reverse=True)
     assert counts[0] - counts[-1] <= 1
@@ -84,12 +84,12 @@ def test_the_replica_links_the_file_of_its_primary_and_saves_itself_at_a_stop(dr
     drop_in.start()
     first, second = drop_in.snapshots
     write_day(drop_in.port, "monday")
-    wait_until(lambda: day_in(drop_in.own_dump) == "monday" and first.samefile(second))
-    assert drop_in.own_dump.stat().st_nlink == 1
+    wait_until(lambda: day_in(drop_in.old_dump) == "monday" and first.samefile(second))
+    assert drop_in.old_dump.stat().st_nlink == 1
 
     drop_in.signal_all(signal.SIGKILL)
     first.unlink()
-    drop_in.own_dump.unlink()
+    drop_in.old_dump.unlink()
     drop_in.start()
     assert day_at(drop_in.port) == "monday"
 
@@ -110,5 +110,5 @@ def test_a_save_under_full_load_ends(drop_in, tmp_path):
             assert client.save()
         assert writers.end_phase("save").sets.count > 0
 
-    with redis_on(drop_in.own_dump) as port:
+    with redis_on(drop_in.old_dump) as port:
         assert last(port, "DBSIZE") == load["keys"] + 1

@@ -43,7 +43,7 @@ def said(server, *words, status=0):
 
 
 def test_the_dump_gives_way_and_returns(server):
-    dump = server.home / "for-redis/dump.rdb"
+    dump = server.folder / "dump.rdb"
     server.create(NEW)
     write(server, 10)
     assert server.ask("SAVE") is True

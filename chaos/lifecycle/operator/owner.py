@@ -90,6 +90,7 @@ class Owner:
             await self._before_the_move(server, Random(self._seed))
 
         options = [word for name, words in OPTIONS.items() if name in self._habits for word in words]
+        options += ["--no-keep-dump-path"] * ("kept-path" not in self._habits)
         self._drop_in.command = [*self._program, "up", "--drop-in", "--fork", *options, "--config"]
         self._drop_in.cluster = self._drop_in.home / DEFAULT_CLUSTER
         self._drop_in.keeps_path = "kept-path" in self._habits

@@ -191,9 +191,7 @@ class FollowedConf(Companion):
 
     def move_files(self, before: ClusterPlan, plan: ClusterPlan) -> None:
         """The router keeps its vote at a new port, and the nodes their data by a new name. Raises OSError."""
-        if not self._is_restart:
-            return
-        for old, new in _renamed_files(before, plan):
+        for old, new in _renamed_files(before, plan, follows_names=self._is_restart):
             if old.exists() and not new.exists():
                 old.rename(new)
                 self._moves.append((old, new))
@@ -250,11 +248,13 @@ async def _hand_back_settings(cluster: Launched, node: Address, record: ConfReco
         )
 
 
-def _renamed_files(before: ClusterPlan, plan: ClusterPlan) -> Iterator[tuple[Path, Path]]:
-    if (old_router := before.router()) and (router := plan.router()):
+def _renamed_files(
+    before: ClusterPlan, plan: ClusterPlan, *, follows_names: bool
+) -> Iterator[tuple[Path, Path]]:
+    if is_drop_in(before.settings) and (old_router := before.router()) and (router := plan.router()):
         yield before.process_directory(old_router), plan.process_directory(router)
 
-    for key in ("dbfilename", "appenddirname"):
+    for key in ("dbfilename", "appenddirname") if follows_names else ():
         old, new = (by_key(each.settings).get(key, default_of(key)) for each in (before, plan))
         if old and new:
             yield from ((each / old, each / new) for each in map(plan.process_directory, plan.nodes()))
