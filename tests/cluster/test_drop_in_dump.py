@@ -403,8 +403,8 @@ def test_a_stop_in_the_middle_of_a_slot_move_reports_the_old_dump(drop_in):
 def test_the_dump_waits_for_redis_to_retire(drop_in, is_seen):
     """A Redis that works elsewhere, and has a password, stands for one of another user."""
     beside = ("--router-port", str(drop_in.port + 4))
-    options = ("--dir", str(drop_in.home)) if is_seen else ("--requirepass", "secret")
-    with RedisServer(*options) as redis:
+    with RedisServer(*("--dir", str(drop_in.home)) * is_seen) as redis:
+        assert last(redis.port, "CONFIG SET requirepass secret") == "OK"
         (drop_in.home / "redis.conf").write_text(f"port {redis.port}\ndir {drop_in.home}\n")
         assert f"dump     {drop_in.own_dump}" in drop_in.start(*beside, "--replicas", "0")
         write_day(drop_in.port + 4, "beside")

@@ -300,3 +300,165 @@ def test_a_new_cluster_never_goes_back_to_the_day_of_the_move(log, at_old_path, 
     else:
         assert choice.load.is_by_grapevine
     assert choose_data(replace(found, restore="backup")) == Choice(takes_restore=True)
+
+
+# ---- each rule from both sides: the promises above would also be kept by a start that refuses too seldom
+
+
+def logs(*states, dump="last", **more):
+    return World(tuple(("a", each, "last") for each in states), dump, **more).found()
+
+
+def shards(*states, dump="last", **more):
+    """One node for each shard. A state in a list is that of a node without a shard."""
+    nodes = [
+        ("", "absent", *each) if isinstance(each, list) else (name, "absent", each)
+        for name, each in zip("abc", states, strict=False)
+    ]
+    return World(tuple(nodes), dump, **more).found()
+
+
+def with_first_copy(found, **fields):
+    first, *others = found.nodes
+    copies = (replace(first.copies[0], **fields), *first.copies[1:])
+    return replace(found, nodes=(replace(first, copies=copies), *others))
+
+
+def beside_a_log(**fields):
+    found = logs("last")
+    log, snapshot = found.nodes[0].copies
+    return replace(found, nodes=(NodeData("a", (log, replace(snapshot, **fields))),))
+
+
+def restoring(found, file):
+    return replace(found, restore="it", restore_file=file)
+
+
+def repeating(found, file):
+    """With a --restore of this file, which was loaded before."""
+    return replace(found, restore="it", restore_file=file, restored={"it": file.digest if file else ""})
+
+
+FIRST, SECOND, THIRD = (Path(f"/node-{each}/snapshot") for each in range(3))
+STRANGER = dump_file(BACKUP, "foreign")
+NEW = Found(is_new=True, nodes=snapshots("last").nodes)
+
+
+@pytest.mark.parametrize(
+    ("found", "why", "offer"),
+    [
+        (logs("damaged"), "To start with the last snapshot", None),
+        (logs("damaged", "absent"), "To start with the last snapshot", None),
+        (logs("damaged", dump="newer", is_dump_final=True), "To start with the last snapshot", None),
+        (logs("last", dump="foreign"), "comes from the log", DUMP),
+        (logs("newer", dump="older", is_dump_final=True), "comes from the log", DUMP),
+        (logs("newer", dump="older", has_lost_members=True), "comes from the log", DUMP),
+        (shards("empty", "last", dump="empty"), "it has no keys", DUMP),
+        (shards("last", "newer", has_lost_members=True), "too many members", DUMP),
+        (with_first_copy(shards("last", has_lost_members=True), point=None), "too many members", DUMP),
+        (shards("last", dump="original", has_lost_members=True), "too many members", DUMP),
+        (shards("newer", "damaged"), f"move {SECOND} away", DUMP),
+        (shards("newer", ["absent"], "damaged", dump="absent"), f"move {THIRD} away", None),
+        (shards(["damaged"], dump="absent"), f"move {FIRST} away", None),
+        (shards("newer", "absent"), "that shard empty", DUMP),
+        (
+            World((("a", "newer", "last"), ("b", "absent", "absent")), "older").found(),
+            "that shard empty",
+            DUMP,
+        ),
+        (replace(snapshots("last"), restore="s3://backup"), "exists already", None),
+        (repeating(snapshots("last", dump="empty"), STRANGER), "it has no keys", DUMP),
+        (repeating(snapshots("last", dump="empty"), None), "it has no keys", DUMP),
+        (replace(NEW, restore="backup"), f"--restore {FIRST}", None),
+        (replace(NEW, of_redis=(STRANGER,)), f"{FIRST} has data", None),
+        (Found(is_new=True, dump=dump_file(DUMP, "foreign"), of_redis=(STRANGER,)), "either may be", DUMP),
+    ],
+)
+def test_when_a_start_refuses(found, why, offer):
+    refusal = choose_data(found)
+    assert why in refusal.text
+    assert refusal.offer == offer
+
+
+FOREIGN = snapshots("last", dump="foreign")
+WITHOUT_RULES = replace(snapshots("last", "older", dump="absent"), saves_only_for_dump=True)
+ONLY_A = {"a": point(LAST)}
+ONE_LOG = World((("a", "last", "last"), ("b", "absent", "last")), "last").found()
+ELSEWHERE = replace(snapshots(dump="foreign"), has_other_members=True, own=(f"{DUMP} foreign",))
+ORIGINAL = snapshots("last", dump="original")
+OF_REDIS = snapshots("last", old_path="foreign")
+
+
+@pytest.mark.parametrize(
+    ("found", "load", "moved", "kept", "notes"),
+    [
+        (NEW, None, [], [], []),
+        (FOREIGN, DUMP, [], [FIRST], ["was copied in"]),
+        (repeating(FOREIGN, FOREIGN.dump), DUMP, [], [FIRST], ["was copied in"]),
+        (repeating(FOREIGN, STRANGER), DUMP, [], [FIRST], ["not repeated", "was copied in"]),
+        (repeating(FOREIGN, None), DUMP, [], [FIRST], ["not repeated", "was copied in"]),
+        (snapshots("last", backup="foreign"), BACKUP, [], [FIRST], ["replaces"]),
+        (restoring(snapshots("last"), DataFile(FIRST)), FIRST, [FIRST], [], ["replaces"]),
+        (replace(snapshots("last"), interrupted=STRANGER), BACKUP, [], [], ["begins again"]),
+        (snapshots("empty", dump="empty"), DUMP, [], [FIRST], ["was copied in"]),
+        (snapshots("absent", dump="original"), DUMP, [], [], ["no usable data"]),
+        (snapshots("absent", dump="absent", has_lost_members=True), None, [], [], ["starts empty"]),
+        (snapshots("older"), None, [DUMP], [], ["later data than some", "older files"]),
+        (snapshots("older", dump="cut-last"), None, [DUMP], [], ["is damaged", "older files"]),
+        (snapshots("newer", "absent"), None, [], [], ["no data files", "saved later data"]),
+        (snapshots("last", "absent", is_dump_final=True), None, [], [], []),
+        (shards("last", "newer"), None, [], [], ["saved later data"]),
+        (replace(shards("last", ["damaged"]), dumped=ONLY_A), None, [SECOND], [], ["is damaged"]),
+        (replace(shards("last", "absent"), dumped=ONLY_A), None, [], [], []),
+        (replace(shards(["newer"]), dumped=ONLY_A), DUMP, [], [], ["no usable data"]),
+        (with_first_copy(snapshots("last"), is_copied_in=True), None, [], [], []),
+        (with_first_copy(snapshots("last"), point=None), None, [], [], []),
+        (with_first_copy(snapshots("last", "newer"), point=None), None, [], [], []),
+        (logs("newer"), None, [], [], []),
+        (logs("damaged", "newer"), None, [Path("/node-0/log")], [], ["is damaged"]),
+        (ONE_LOG, None, [], [], ["have no log"]),
+        (snapshots("last", dump="absent"), None, [], [], ["was removed"]),
+        (replace(snapshots("last", dump="absent"), own=()), None, [], [], []),
+        (ORIGINAL, None, [], [], ["was removed", f"{DUMP} has changed"]),
+        (replace(ORIGINAL, own=(), replaces=(ORIGINAL.original,)), None, [], [], []),
+        (OF_REDIS, None, [], [], [f"{OLD_PATH} has changed"]),
+        (restoring(OF_REDIS, OF_REDIS.of_redis[0]), OLD_PATH, [], [FIRST], ["replaces"]),
+        (replace(snapshots("newer", old_path="newer"), dump=None, own=()), None, [], [], []),
+        (WITHOUT_RULES, None, [FIRST, SECOND], [], ["starts empty"]),
+        (replace(WITHOUT_RULES, own=()), None, [], [], []),
+        (replace(WITHOUT_RULES, dump=dump_file(DUMP, "last")), None, [], [], []),
+        (replace(WITHOUT_RULES, nodes=snapshots("newer").nodes), None, [], [], ["was removed"]),
+        (replace(WITHOUT_RULES, nodes=snapshots("absent").nodes), None, [], [], ["no files"]),
+        (replace(WITHOUT_RULES, has_other_members=True), None, [], [], ["was removed"]),
+        (ELSEWHERE, None, [DUMP], [], ["is not loaded"]),
+        (replace(ELSEWHERE, dump=ORIGINAL.dump, replaces=(ORIGINAL.original,)), None, [], [], []),
+        (snapshots("last", dump="passed"), None, [DUMP], [], ["have saved since"]),
+        (snapshots("last", dump="cut-newest"), None, [DUMP], [], ["is damaged"]),
+        (beside_a_log(is_copied_in=True), None, [FIRST], [], ["was copied in"]),
+        (beside_a_log(point=None), None, [], [], []),
+    ],
+)
+def test_what_a_start_loads_sets_aside_and_says(found, load, moved, kept, notes):
+    choice = choose_data(found)
+    assert (choice.load and choice.load.path, list(choice.moved), list(choice.kept)) == (load, moved, kept)
+    assert len(choice.notes) == len(notes), choice.notes
+    assert all(words in note for words, note in zip(notes, choice.notes, strict=True)), choice.notes
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        replace(STRANGER, is_by_grapevine=True),
+        replace(STRANGER, label=DumpLabel({"b": point(5)})),
+        replace(STRANGER, digest="last"),
+    ],
+)
+def test_a_file_of_ours_under_a_restored_name_is_not_restored(file):
+    found = replace(shards("last", "last"), restore="it", restore_file=file, restored={"it": "another"})
+    assert choose_data(found).load is None
+
+
+@pytest.mark.parametrize(("at_old_path", "loads"), [("newer", OLD_PATH), ("older", DUMP)])
+def test_a_new_cluster_takes_the_later_of_two_dumps(at_old_path, loads):
+    found = Found(is_new=True, dump=dump_file(DUMP, "last"), of_redis=(dump_file(OLD_PATH, at_old_path),))
+    assert choose_data(found).load.path == loads

@@ -1,0 +1,511 @@
+"""What the start and the stop of a drop-in do with its files. No process runs."""
+
+import errno
+import os
+import shutil
+from contextlib import nullcontext
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+import trio
+
+from client.errors import Failed
+from client.ports import free_port
+from deploy.backups.dump_at_start import DumpAtStart
+from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble
+from deploy.backups.start_data import for_new_drop_in
+from deploy.local.drop_in import preset_beside
+from deploy.local.life import Stage
+from deploy.local.record import ClusterRecord
+from deploy.local.wanted_cluster import UpOptions
+from gossip.saved_state import SavedState
+from gossip.state import STATE_FILE, encode_state
+from node.config.config import Config
+from node.snapshots.disk import Files
+from router.dump import room
+from router.dump.history import read_history, write_history
+from router.dump.record import read_dump_record, stamp_of
+from tests.support.dump_files import NAME, DropInFiles, fetched_rdb, node_rdb, rdb
+from tests.support.in_process import start_node
+
+PORTS = (7000, 7001)
+NODE_FILES = [f"cluster/node-{each}/{NAME}" for each in PORTS]
+FORMER_FILES = [f"cluster/former-node-{each}/{NAME}" for each in PORTS]
+
+
+class Launcher(DropInFiles):
+    """The launcher's steps around a primary and its replica."""
+
+    def __init__(self, home, **options):
+        super().__init__(home, **options)
+        self.port = free_port()  # of Redis
+        self.settings = ()
+        self.said = ""
+
+    def known(self, router_port=0):
+        settings = (*preset_beside(self.settings), *self.settings)
+        return ClusterRecord(1, 1, PORTS[0], router_port or self.port, formed=True, settings=settings)
+
+    def run_until(self, day, offset):
+        """Both nodes have saved that day, and have ended."""
+        for port in PORTS:
+            self.save(day, offset, port)
+            state = SavedState(False, f"{port}" * 10, "c" * 40, registers={}, shard_id="a")
+            self.snapshot(port).with_name(STATE_FILE).write_bytes(encode_state(state.to_plain()))
+
+    def cluster(self, failure=""):
+        return SimpleNamespace(plan=self.known().plan(self.directory), reporter=Mock(), failure=failure)
+
+    def stop(self, *shutdown, saves=True, failure=""):
+        cluster = self.cluster(failure)
+        trio.run(DumpAtStop().after_nodes_end, cluster, SimpleNamespace(shutdown=shutdown, saves=saves))
+        self.said = "\n".join(each.args[0] for each in cluster.reporter.note.call_args_list)
+
+    def start(self, origin=Stage.STARTING, router_port=0, lines=None, **options):
+        """Returns after the files are prepared. A refusal must have changed none."""
+        conf = self.home / "redis.conf"
+        conf.write_text("\n".join(lines or [f"port {self.port}", f"dir {self.home}"]))
+        options = UpOptions(self.directory, drop_in=True, config_file=conf, **options)
+        known = self.known(router_port)
+        start = DumpAtStart(options, known.plan(self.directory), Config.load(None, known.settings), origin)
+
+        before = self.days()
+        if origin is Stage.CREATING:
+            start.examine(None, for_new_drop_in(options, Config.load(conf, ()), is_retry=False))
+        else:
+            start.examine(known, None)
+        assert self.days() == before
+
+        start.prepare(reporter := Mock())
+        self.said = "\n".join([*start.notes, *(each.args[0] for each in reporter.note.call_args_list)])
+        return start
+
+    def loads(self, **options):
+        """The file that a start loads, by its path below `home`; '' for those of the nodes."""
+        start = self.start(**options)
+        assert start.holds_clients == start.loads_backup == bool(self.record.loading)
+        return self.record.loading.removeprefix(f"{self.home}/")
+
+    def refusal(self, **options):
+        before = self.days(), self.record
+        with pytest.raises(Failed) as caught:
+            self.start(**options)
+        assert (self.days(), self.record) == before
+        return str(caught.value)
+
+
+def stopped_on_monday(home, **options):
+    made = Launcher(home, **options)
+    made.run_until("monday", 10)
+    made.install_dump("monday", 10)
+    made.change_record(stopped_files=made.record.node_files)
+    return made
+
+
+@pytest.fixture
+def drop_in(tmp_path):
+    return stopped_on_monday(tmp_path)
+
+
+@pytest.fixture
+def new(tmp_path):
+    made = Launcher(tmp_path)
+    shutil.rmtree(made.directory)
+    made.directory.mkdir()
+    return made
+
+
+def flipped(content):
+    return content[:-12] + bytes([content[-12] ^ 1]) + content[-11:]
+
+
+# ---- the stop
+
+
+def test_a_stop_writes_the_dump_and_the_next_start_changes_nothing(drop_in):
+    drop_in.run_until("tuesday", 20)
+    drop_in.stop()
+    days = dict.fromkeys([NAME, *NODE_FILES], "tuesday")
+    assert drop_in.days() == days
+    assert drop_in.record.stopped_files == drop_in.record.node_files != {}
+
+    drop_in.change_record(trouble="full", failures=2, saves=3)
+    assert drop_in.loads() == ""
+    assert drop_in.days() == days
+    assert "warning" not in drop_in.said
+    record = drop_in.record
+    assert (record.stopped_files, record.is_outdated) == (None, False)
+    assert (record.trouble, record.failures, record.saves) == ("", 0, 0)
+
+
+@pytest.mark.parametrize("obstacle", ["nosave", "loading", "one shard is old"])
+def test_a_stop_leaves_the_dump_unless_all_shards_have_saved_for_it(drop_in, obstacle):
+    drop_in.save("friday", 5, port=7002, shard="b")
+    drop_in.install_dump("monday", 10)
+    drop_in.run_until("tuesday", 20)
+    if obstacle != "one shard is old":
+        drop_in.save("sunday", 6, port=7002, shard="b")
+    drop_in.change_record(loading="backup" * (obstacle == "loading"))
+
+    drop_in.stop(*["nosave"] * (obstacle == "nosave"))
+    assert drop_in.days()[NAME] == "monday"
+    assert ("is outdated" in drop_in.said) == (obstacle == "one shard is old")
+
+
+@pytest.mark.parametrize(
+    ("saves", "failure", "warns"), [(True, "", True), (True, "x", False), (False, "", False)]
+)
+def test_a_stop_without_new_snapshots_leaves_a_backup_for_the_next_start(drop_in, saves, failure, warns):
+    drop_in.put(drop_in.dump, rdb("backup"))
+    drop_in.stop(saves=saves, failure=failure)
+    assert ("is outdated" in drop_in.said) == warns
+    assert drop_in.loads() == NAME
+
+
+def test_a_file_that_the_last_save_has_overtaken_is_not_loaded_even_if_the_dump_fails(drop_in):
+    drop_in.put(drop_in.dump, rdb("backup"))
+    drop_in.run_until("tuesday", 20)
+    (drop_in.home / f"{NAME}.grapevine-partial").mkdir()
+    assert dump_trouble(drop_in.directory) == ""
+    with pytest.raises(Failed, match="cannot write"):
+        drop_in.stop()
+    assert "cannot write" in dump_trouble(drop_in.directory)
+
+    assert drop_in.loads() == ""
+    assert drop_in.days() == dict.fromkeys(NODE_FILES, "tuesday") | {f"{NAME}.set-aside": "backup"}
+    assert drop_in.record.is_outdated
+
+
+# ---- which data a start loads
+
+
+def test_a_backup_in_the_dumps_place_is_loaded_again_after_a_kill_and_the_nodes_data_is_kept_once(drop_in):
+    drop_in.put(drop_in.dump, rdb("backup"))
+    for _ in range(2):
+        assert drop_in.loads() == NAME
+        assert drop_in.days() == {NAME: "backup"} | dict.fromkeys([*NODE_FILES, FORMER_FILES[1]], "monday")
+
+    drop_in.dump.unlink()
+    assert drop_in.loads() == ""
+    assert "which is gone" in drop_in.said
+
+
+@pytest.mark.parametrize(
+    "content",
+    [flipped(rdb("backup")), rdb("backup")[:-9], b"nonsense", rdb("")],
+    ids=["flipped", "cut", "nonsense", "empty"],
+)
+@pytest.mark.parametrize("is_named", [False, True])
+def test_a_damaged_or_empty_file_replaces_nothing_unasked(drop_in, content, is_named):
+    path = drop_in.home / "backup.rdb" if is_named else drop_in.dump
+    drop_in.put(path, content)
+    if is_named and content == rdb(""):
+        assert drop_in.loads(restore=(path,)) == path.name
+    else:
+        assert str(path) in drop_in.refusal(restore=(path,) * is_named)
+
+
+def test_a_load_that_was_interrupted_is_not_repeated_from_a_damaged_file(drop_in):
+    drop_in.put(path := drop_in.home / "backup.rdb", flipped(rdb("backup")))
+    drop_in.change_record(loading=str(path))
+    assert str(path) in drop_in.refusal()
+
+
+@pytest.mark.parametrize("harm", ["flip", "cut", "of redis", "no state"])
+def test_files_that_no_node_can_serve_are_kept_and_the_dump_stands_in(drop_in, harm):
+    for path in map(drop_in.snapshot, PORTS):
+        content = path.read_bytes()
+        harmed = {"flip": flipped(content), "cut": content[:-9] + bytes(9), "of redis": rdb("monday")}
+        drop_in.put(path, harmed.get(harm, content))
+        if harm == "no state":
+            path.with_name(STATE_FILE).unlink()
+
+    assert drop_in.loads() == NAME
+    assert set(drop_in.days()) == {NAME, *FORMER_FILES}
+
+
+@pytest.mark.parametrize("obstacle", ["no checksum", "unreadable state"])
+def test_a_sound_file_stays_with_its_node(drop_in, obstacle):
+    for path in map(drop_in.snapshot, PORTS):
+        drop_in.put(path, node_rdb("tuesday", 20, summed=False))
+        if obstacle == "unreadable state":
+            path.with_name(STATE_FILE).write_text("nonsense")
+    assert drop_in.loads() == ""
+    assert set(drop_in.days()) == {NAME, *NODE_FILES}
+
+
+@pytest.mark.parametrize("has_stopped", [True, False])
+def test_an_older_file_of_a_replica_is_kept_if_it_came_after_the_stop(drop_in, has_stopped):
+    drop_in.save("sunday", 5, PORTS[1])
+    if not has_stopped:
+        drop_in.change_record(stopped_files=None)
+    assert drop_in.loads() == ""
+    assert drop_in.days()[(FORMER_FILES if has_stopped else NODE_FILES)[1]] == "sunday"
+
+
+def test_a_fetched_dump_counts_by_its_position(drop_in):
+    drop_in.put(drop_in.dump, fetched_rdb("fetched", a=15))
+    drop_in.run_until("tuesday", 20)
+    drop_in.change_record(stopped_files=None)
+    assert drop_in.loads() == ""
+    drop_in.run_until("monday", 10)
+    assert drop_in.loads() == NAME
+
+
+@pytest.mark.parametrize(
+    ("settings", "offset", "is_empty"), [(("save=",), 10, True), (("save=",), 11, False), ((), 10, False)]
+)
+def test_without_rules_the_data_ends_with_the_dump(drop_in, settings, offset, is_empty):
+    drop_in.settings = settings
+    drop_in.run_until("monday", offset)
+    drop_in.dump.unlink()
+    assert drop_in.loads() == ""
+    assert drop_in.days() == dict.fromkeys(FORMER_FILES if is_empty else NODE_FILES, "monday")
+
+
+def test_the_same_restore_is_done_once(drop_in):
+    drop_in.put(backup := drop_in.home / "backup.rdb", rdb("backup"))
+    start = drop_in.start(restore=(backup,))
+    assert drop_in.record.loading == str(backup)
+    assert read_history(drop_in.directory).restored == {}  # until it is loaded
+
+    write_history(drop_in.directory, start.data.history())
+    drop_in.change_record(loading="")
+    assert drop_in.loads(restore=(backup,)) == ""
+    drop_in.put(backup, rdb("another"))
+    assert drop_in.loads(restore=(backup,)) == backup.name
+
+
+def test_a_file_of_a_node_is_restored_from_where_it_is_kept(drop_in):
+    (link := drop_in.home / "link").symlink_to(drop_in.snapshot().parent)
+    assert drop_in.loads(restore=(link / NAME,)) == FORMER_FILES[0]
+    assert NODE_FILES[0] not in drop_in.days()
+
+
+def write_log(drop_in, port, commands, base=None):
+    folder = drop_in.snapshot(port).with_name("appendonlydir")
+    drop_in.put(folder / "appendonly.aof.1.base.rdb", base or node_rdb("logged", 30))
+    drop_in.put(folder / "appendonly.aof.1.incr.aof", commands)
+    lines = "file appendonly.aof.1.base.rdb seq 1 type b\nfile appendonly.aof.1.incr.aof seq 1 type i\n"
+    drop_in.put(folder / "appendonly.aof.manifest", lines.encode())
+    return folder
+
+
+@pytest.mark.parametrize("harm", ["command", "base", "manifest"])
+@pytest.mark.parametrize("has_second", [True, False])
+def test_a_damaged_log_gives_way_only_to_another_log(drop_in, harm, has_second):
+    drop_in.settings = ("appendonly=yes",)
+    drop_in.change_record(stopped_files=None)
+    commands = b"nonsense\r\n*1\r\n$4\r\nPING\r\n" * (harm == "command")
+    log = write_log(drop_in, PORTS[0], commands, flipped(node_rdb("logged", 30)) * (harm == "base"))
+    if harm == "manifest":
+        (log / "appendonly.aof.manifest").write_text("nonsense")
+
+    if has_second:
+        sound = write_log(drop_in, PORTS[1], b"")
+        assert drop_in.loads() == ""
+        assert (log.exists(), sound.exists()) == (False, True)
+        assert len(list(drop_in.directory.glob("former-node-7000/appendonlydir/*"))) == 3
+    else:
+        assert f"move {log} away" in drop_in.refusal()
+
+
+def test_a_backup_does_not_replace_a_log_unasked(drop_in):
+    drop_in.settings = ("appendonly=yes",)
+    write_log(drop_in, PORTS[0], b"")
+    drop_in.put(drop_in.dump, rdb("backup"))
+    assert f"--restore {drop_in.dump}" in drop_in.refusal()
+
+
+def test_the_copies_stay_few(drop_in):
+    for day in ("first", "second", "third", "fourth"):
+        drop_in.put(drop_in.dump, rdb(day))
+        drop_in.change_record(is_disputed=True)
+        assert drop_in.loads() == ""
+        assert not drop_in.record.is_disputed
+    assert sorted(drop_in.days().values()) == ["first", "fourth", "monday", "monday", "third"]
+
+
+def test_so_do_those_of_a_node(drop_in):
+    for day in ("first", "second", "third", "fourth"):
+        drop_in.put(drop_in.snapshot(), rdb(day))
+        assert drop_in.loads() == ""
+    assert sorted(drop_in.days().values()) == ["first", "fourth", "monday", "monday", "third"]
+
+
+def test_a_file_has_its_second_name_on_disk_before_it_loses_the_first(drop_in, monkeypatch):
+    synced = set()
+
+    def sync(_, folder):
+        if drop_in.dump.exists() and drop_in.snapshot().exists():
+            synced.add(folder)
+
+    monkeypatch.setattr(Files, "sync_directory", sync)
+    drop_in.put(drop_in.snapshot(), rdb("misfit"))
+    drop_in.put(drop_in.dump, rdb("passed"))
+    drop_in.change_record(is_disputed=True)
+    drop_in.start()
+    assert synced >= {drop_in.home, drop_in.directory, drop_in.directory / "former-node-7000"}
+
+
+@pytest.mark.parametrize("number", [errno.EBUSY, errno.EIO])
+def test_only_a_mounted_file_may_keep_its_first_name(drop_in, monkeypatch, number):
+    def unlink(path, **options):
+        if path == drop_in.dump:
+            raise OSError(number, "refused")
+        real_unlink(path, **options)
+
+    drop_in.put(drop_in.dump, rdb("passed"))
+    drop_in.change_record(is_disputed=True)
+    real_unlink = Path.unlink
+    monkeypatch.setattr(Path, "unlink", unlink)
+    with nullcontext() if number == errno.EBUSY else pytest.raises(OSError, match="refused"):
+        drop_in.start()
+    assert drop_in.record.is_disputed == (number == errno.EIO)
+
+
+def test_a_linked_log_loses_only_its_link(drop_in):
+    drop_in.settings = ("appendonly=yes",)
+    log = write_log(drop_in, PORTS[0], b"nonsense\r\n")
+    log.symlink_to(elsewhere := log.rename(drop_in.home / "elsewhere"))
+    assert drop_in.loads() == ""
+    assert (log.exists(), len(list(elsewhere.iterdir()))) == (False, 3)
+
+
+@pytest.mark.parametrize(("settings", "stays"), [((), False), (("save=",), True)])
+def test_on_a_full_disk_the_dump_gives_way_to_nodes_that_save(drop_in, monkeypatch, settings, stays):
+    drop_in.settings = settings
+    monkeypatch.setattr(room, "free_bytes_at", lambda _: 100)
+    drop_in.start()
+    assert drop_in.dump.exists() == stays
+
+
+# ---- the dump's place
+
+
+@pytest.mark.parametrize(
+    ("has_file", "names_dir", "is_writable", "wish", "keeps_path"),
+    [
+        (True, False, True, None, True),
+        (False, True, True, None, True),
+        (False, False, True, None, False),
+        (False, True, False, None, False),
+        (True, True, True, False, False),
+        (False, False, True, True, True),
+    ],
+)
+def test_where_a_new_drop_in_keeps_its_dump(
+    new, monkeypatch, has_file, names_dir, is_writable, wish, keeps_path
+):
+    monkeypatch.chdir(new.home)
+    monkeypatch.setattr(os, "access", lambda *_: is_writable)  # root may write anywhere
+    if has_file:
+        new.put(new.dump, rdb("move"))
+
+    lines = [f"port {new.port}", *[f"dir {new.home}"] * names_dir]
+    start = new.start(Stage.CREATING, lines=lines, keeps_dump_path=wish)
+    assert (new.record.keeps_path, new.record.original) == (keeps_path, stamp_of(new.dump))
+    assert (start.data.choice.load is not None) == has_file
+    assert not read_history(new.directory).keeps_path
+
+
+def test_a_dump_of_redis_that_we_cannot_keep_current_demands_a_choice(new, monkeypatch):
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    new.put(new.dump, rdb("move"))
+    with pytest.raises(Failed, match="--no-keep-dump-path"):
+        new.start(Stage.CREATING)
+
+
+@pytest.mark.parametrize(
+    ("settings", "keeps_path"), [((), False), (("dbfilename=other.rdb",), True), (("requirepass=x",), False)]
+)
+async def test_a_server_at_the_port_of_redis_keeps_its_file(new, nursery, settings, keeps_path):
+    _, address = await start_node(nursery, new.home, f"dir={new.home}", *settings)
+    new.port = address.port
+    await trio.to_thread.run_sync(new.start, Stage.CREATING, free_port())
+    assert new.record.keeps_path == keeps_path != read_history(new.directory).keeps_path
+
+
+def test_a_dump_that_waits_moves_when_the_drop_in_has_the_port_of_redis(tmp_path):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    drop_in.put(tmp_path / NAME, rdb("redis"))
+    drop_in.start()
+    assert not drop_in.record.keeps_path  # its owner has chosen that
+
+    write_history(drop_in.directory, replace(read_history(drop_in.directory), keeps_path=True))
+    drop_in.start(router_port=drop_in.port + 1)
+    assert not drop_in.record.keeps_path
+
+    assert drop_in.loads() == ""
+    assert (drop_in.record.keeps_path, drop_in.record.is_outdated) == (True, True)
+    drop_in.dump = tmp_path / NAME
+    drop_in.install_dump("monday", 10)
+    kept = {f"{NAME}.before-grapevine": "redis"}
+    assert drop_in.days() == dict.fromkeys([NAME, *NODE_FILES], "monday") | kept
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+def test_without_a_dump_only_our_own_is_deleted(drop_in, is_ours):
+    if not is_ours:
+        drop_in.put(drop_in.dump, rdb("redis"))
+        drop_in.change_record(original=stamp_of(drop_in.dump))
+    for _ in range(2):
+        assert drop_in.start(has_dump=False).record is None
+        assert (drop_in.dump.exists(), read_dump_record(drop_in.directory)) == (not is_ours, None)
+
+    drop_in.start(has_dump=True)
+    assert (drop_in.record.keeps_path, drop_in.record.loading) == (True, "")
+
+
+def test_a_dump_that_leaves_the_path_of_redis_stays_there_for_the_way_back(drop_in):
+    drop_in.start(keeps_dump_path=False)
+    assert drop_in.days()[NAME] == "monday"
+    assert f"{drop_in.dump} no longer changes" in drop_in.said
+    assert drop_in.record.is_outdated
+
+
+@pytest.mark.parametrize("has_dump", [None, False])
+def test_a_copy_of_the_directory_leaves_the_dump_to_the_original(drop_in, has_dump):
+    original = drop_in.directory
+    drop_in.settings = ("save=",)
+    drop_in.directory = shutil.copytree(original, drop_in.home / "copy")
+    assert "is a copy" in drop_in.refusal()
+
+    before = drop_in.days()
+    drop_in.start(keeps_dump_path=False, has_dump=has_dump)
+    assert drop_in.days() == before
+
+    drop_in.directory = original.rename(drop_in.home / "moved")
+    assert drop_in.loads() == ""
+    assert (drop_in.record.keeps_path, drop_in.record.directory) == (True, str(drop_in.directory))
+
+
+@pytest.mark.parametrize("options", [{"keeps_dump_path": False}, {"has_dump": False}])
+def test_the_dump_of_running_routers_stays_as_it_is(drop_in, options):
+    assert "running drop-in" in drop_in.refusal(origin=Stage.ADOPTING, **options)
+
+    drop_in.put(drop_in.dump, rdb("backup"))
+    before = drop_in.record, drop_in.days()
+    drop_in.start(Stage.ADOPTING)
+    assert (drop_in.record, drop_in.days()) == before
+    assert "was replaced" in drop_in.said
+
+
+@pytest.mark.parametrize("has_dump", [True, False])
+def test_a_first_start_that_fails_gives_redis_its_file_back(new, has_dump):
+    new.put(new.dump, rdb("move"))
+    start = new.start(Stage.CREATING)
+    new.put(new.home / f"{NAME}.before-grapevine", rdb("earlier"))
+    new.dump.rename(new.home / f"{NAME}.before-grapevine-2")
+    if has_dump:
+        new.put(new.dump, rdb("ours"))
+
+    start.undo_first_start(new.cluster())
+    assert new.days()[NAME] == ("ours" if has_dump else "move")
+
+
+def test_a_new_cluster_does_not_write_over_the_files_of_another(drop_in):
+    assert "cluster.json is missing" in drop_in.refusal(origin=Stage.CREATING)
