@@ -434,6 +434,8 @@ class Node:
                 self.settings.applied.on_namespaces = self.namespaces.take_decision
                 with self.persistence.before_loading():
                     self.settings.apply()
+                    if self.users.siblings is not None and self.users.siblings.resumes_log():
+                        self.config.set_many([("appendonly", "yes")])
             else:
                 self.namespaces.read_file()
             self._spool.remove_leftovers()

@@ -22,7 +22,8 @@ from deploy.local.access.password import shared_config
 from deploy.local.drop_in import data_of_redis, files_of_redis
 from deploy.local.encryption_key import key_file_in_use
 from deploy.local.first_start import first_backup
-from deploy.local.member_states import decided_settings, has_lost_members, has_outside_members
+from deploy.local.member_states import has_lost_members, has_outside_members
+from deploy.local.owner.overrides import settings_at_load
 from deploy.operations.stopping import saves_data
 from node.backups.dump_label import NOWHERE, Position
 from router.dump.history import DataHistory, read_history
@@ -155,7 +156,7 @@ def for_stopped_drop_in(
 
 def _survey_of(plan: ClusterPlan, record: DumpRecord, naming: Sequence[str]) -> NodeSurvey:
     """`naming`: the settings that name the nodes' files now. A start with --config renames them later."""
-    decided = decided_settings(plan)
+    decided = settings_at_load(plan)
     saving = [f"{name}={decided[name]}" for name in ("appendonly", "save") if name in decided]
     names = [each for each in naming if each.startswith(("dbfilename=", "appenddirname="))]
     stopped = record.stopped_files

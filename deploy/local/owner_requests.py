@@ -23,16 +23,20 @@ import trio
 
 from client.errors import Failed
 from client.login import Login, acting_as, log_in_as, present_login
+from deploy.local.access.member_login import has_own_login
 from deploy.local.access.user_edits import record_password
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent
-from deploy.local.owner.rewrite import rewrite_conf
+from deploy.local.orders import UNKNOWN_ORDER
+from deploy.local.owner.overrides import mark_temporary
+from deploy.local.owner.rewrite import rewrite_conf, write_settings
 from deploy.local.refused_stop import NOT_SAVED, describe_refusal, find_unable_primary
 from deploy.local.shared_settings import by_key, key_of
 from deploy.operations.stopping import busy_error, refuses_login
 from node.acl.users import DEFAULT
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
+from router.conf_record import read_conf_record
 
 
 class Shutdown:
@@ -102,8 +106,10 @@ class OwnerRequests:
                 await self._rewrite(link)
             case [_, _, "keep", *changes]:
                 await self._keep(link, changes)
+            case [_, _, "write", *changes]:
+                await self._write(link, changes)
             case _:
-                await link.send("ERR the launcher is older than the router: stop and start grapevine up")
+                await link.send(UNKNOWN_ORDER)
 
     async def _renew_login(self, of_router: Login) -> None:
         """Clients may have changed the members' password since the launcher has read it."""
@@ -131,14 +137,27 @@ class OwnerRequests:
         else:
             await link.send()
 
+    async def _write(self, link: LauncherLink, changes: Sequence[str]) -> None:
+        try:
+            write_settings(self._cluster.plan, changes)
+        except Failed as error:
+            await link.send(str(error))
+        else:
+            await link.send()
+
     async def _keep(self, link: LauncherLink, changes: Sequence[str]) -> None:
         plan = self._cluster.plan
-        settings = (*(each for each in plan.settings if key_of(each) not in by_key(changes)), *changes)
-        self._cluster.set_settings(settings)
+        keys = by_key(changes).keys()
+        settings = (*(each for each in plan.settings if key_of(each) not in keys), *changes)
         try:
+            if read_conf_record(plan.directory) is not None:
+                # Members that log in as `default` need its present password at the next start.
+                mark_temporary(plan, keys if has_own_login(plan.settings) else keys - {"requirepass"})
             record_password(plan, settings)
         except (Failed, OSError) as error:
-            self._cluster.reporter.note(f"warning: the next start will take requirepass for an edit: {error}")
+            self._cluster.reporter.note(f"warning: the next start will take CONFIG SET for a --set: {error}")
+
+        self._cluster.set_settings(settings)
         await link.send()
 
     async def _shut_down(self, link: LauncherLink, router: str, options: Sequence[str]) -> None:

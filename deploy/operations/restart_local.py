@@ -11,7 +11,7 @@ primary needs a replica in sync or its files, but other troubles are borne until
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -24,7 +24,7 @@ from client.connection import TIMEOUT_MS
 from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, observe_all
-from client.settings import settings_at
+from client.settings import reset_in_cluster, settings_at
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.local.access.default_user import takes_password
@@ -36,6 +36,7 @@ from deploy.local.adoption import Adopted
 from deploy.local.child import log_path
 from deploy.local.interrupts import until_interrupted
 from deploy.local.own_members import refuse_neighbours
+from deploy.local.owner.edits import belongs_in_file
 from deploy.local.owner.rolling_edits import RollingEdits
 from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
 from deploy.local.ports import SHARED_PARAMETERS, PortTaken, check_shared_ports
@@ -106,12 +107,11 @@ def restart(
     try:
         rolling = RollingRestart(directory, reporter, settings)
         with scaling_alone(directory):
-            edits = RollingEdits(directory, file, settings)
-            kept = edits.without_deleted(rolling.record.settings, reporter.note)
-            wanted = _merged(kept, edits.lines, settings, reporter)
+            edits = RollingEdits(rolling.record.plan(directory), file, settings, reporter.note)
+            wanted = _merged(edits.remaining, edits.lines, settings, reporter)
             shared_config(directory, wanted)  # a wrong value is refused before all waiting
             trio.run(refuse_neighbours, rolling.record.plan(directory))
-            trio.run(rolling.find_user_edits, wanted, edits.lines, settings)
+            trio.run(rolling.take_edits, wanted, edits, settings)
             trio.run(rolling.refuse_taken_ports, wanted)
             trio.run(partial(rolling.check_room, wanted, force=force))
             if not accepts(trio.run(rolling.check, wanted)):
@@ -119,7 +119,6 @@ def restart(
             if dry_run:
                 trio.run(partial(rolling.describe, wanted, force=force))
                 return 0
-            edits.remember()
             return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
     except (Failed, PortTaken, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
@@ -183,6 +182,7 @@ class RollingRestart:
         self._names = {address: process.name for address, process in self._processes.items()}
         self._bears_troubles = False
         self._edits: UserEdits | None = None
+        self._conf: RollingEdits | None = None
 
     @property
     def record(self) -> ClusterRecord:
@@ -198,13 +198,14 @@ class RollingRestart:
             if before.get(name) != value or name in self._named
         ]
 
-    async def find_user_edits(
-        self, settings: tuple[str, ...], lines: Sequence[str], typed: Sequence[str]
-    ) -> None:
-        """They take effect at the end of `run`, everywhere at once. Raises Failed if they cannot."""
-        edits = UserEdits(replace(self._plan, settings=settings), self._plan.settings, lines, typed)
+    async def take_edits(self, settings: tuple[str, ...], conf: RollingEdits, typed: Sequence[str]) -> None:
+        """Those of users take effect at the end of `run`, everywhere at once. Raises Failed."""
+        edits = UserEdits(replace(self._plan, settings=settings), self._plan.settings, conf.lines, typed)
         edits.has_new_password |= "requirepass" in self._named
+        if "requirepass" in conf.keys:
+            edits.refuse_password_beside_line()
         self._edits = edits
+        self._conf = conf
 
         config = shared_config(self._directory, settings)
         password = config.text("requirepass")
@@ -257,8 +258,14 @@ class RollingRestart:
             decided = await settings_at(
                 next(at for at, each in members.items() if isinstance(each, NodeView))
             )
-            values = {name: value for name, value in values.items() if name not in decided}
+            staying = decided.keys() - self._ended_settings(decided)
+            values = {name: value for name, value in values.items() if name not in staying}
         return await check_parameters(members, values)
+
+    def _ended_settings(self, decided: Collection[str]) -> list[str]:
+        """Those of the cluster's settings that give way to a drop-in's edits."""
+        keys = set() if self._conf is None else self._conf.keys
+        return [name for name in decided if name in keys and belongs_in_file(name, keys)]
 
     async def describe(self, settings: tuple[str, ...], *, force: bool) -> None:
         """Says what `run` would do. Raises Failed where that would refuse at once."""
@@ -305,6 +312,10 @@ class RollingRestart:
                 list(views), self._reporter.note, replaces=not self._shares_login(settings)
             )
             self._edits.finish()
+        if self._conf is not None:
+            self._conf.remember()
+            if names := self._ended_settings(await settings_at(min(views))):
+                await reset_in_cluster(views, names)
         for text in await overridden(min(views), changes):
             self._reporter.note(f"warning: {text}")
         self._reporter.note(f"all {len(views)} processes have restarted, and the cluster is healthy")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
@@ -22,6 +23,7 @@ from client.settings import (
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
+from deploy.local.orders import order
 from node.config.cluster_parameters import shared_parameter, shared_values
 from node.config.config import SetError, describe_unknown
 from node.config.redis_conf import BY_ANY_NAME
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
 
 SECRET: Final = "(secret)"
+_REDIS_CONF: Final = "grapevine_redis_conf"  # in INFO of a drop-in's router: the file that it follows
 _MAJOR, _MINOR = map(int, GRAPEVINE_VERSION.split(".")[:2])
 _NEXT_VERSION: Final = (_MAJOR, _MINOR + 1)
 
@@ -85,24 +88,50 @@ def change_settings(
     versions = {each.version for each in members.values() if isinstance(each, NodeView)}
     is_newer = any(is_at_least(each, _NEXT_VERSION) for each in versions)
     values = _stored(pairs, names, is_newer=is_newer and not dry_run)
-    if dry_run and (unchecked := trio.run(_check, members, values)):
+    views = [each for each in members.values() if isinstance(each, NodeView)]
+    drop_in = next((each for each in views if _REDIS_CONF in each.info), None)
+    unchecked = trio.run(_check, members, values) if dry_run or drop_in else []
+    if dry_run and unchecked:
         reporter.warn(f"{some(unchecked)} cannot check a change beforehand, and may refuse it")
     for text in trio.run(unknown_users_in, members, values):
         reporter.warn(text)
     if not reporter.accepts(trio.run(check_parameters, members, values)):
         return 1
     if dry_run:
-        notes = [
-            f"would {'set' if pairs else 'reset'} {', '.join(names)}: no member that answers refuses that"
-        ]
-    elif pairs:
-        notes = [f"the cluster has set {', '.join(names)}", *trio.run(set_in_cluster, members, pairs)]
-    else:
-        notes = [f"each member uses its own configuration for {', '.join(names)}"]
-        notes += trio.run(reset_in_cluster, members, names)
+        verb = "set" if pairs else "reset"
+        reporter.note(f"would {verb} {', '.join(names)}: no member that answers refuses that")
+        return 0
+
+    is_written = drop_in is not None and trio.run(_write_to_file, drop_in, values)
+    try:
+        if pairs:
+            notes = [f"the cluster has set {', '.join(names)}", *trio.run(set_in_cluster, members, pairs)]
+        else:
+            notes = [f"each member uses its own configuration for {', '.join(names)}"]
+            notes += trio.run(reset_in_cluster, members, names)
+    except Failed as error:
+        if is_written:
+            raise Failed(
+                f"{error}. redis.conf may have the change already: run this again, or edit it"
+            ) from None
+        raise
+
     for line in notes:
         reporter.note(line)
     return 0
+
+
+async def _write_to_file(router: NodeView, values: Mapping[str, str | None]) -> bool:
+    """Has the launcher write a change into its redis.conf. One of 0.12 need not. Raises Failed."""
+    directory = Path((await values_at(router, "dir"))["dir"]).parent
+    changes = [name if value is None else f"{name}={value}" for name, value in values.items()]
+    try:
+        return await order(directory, "write", *changes)
+    except Failed as error:
+        raise Failed(
+            f"cannot write the change to {router.info[_REDIS_CONF]}, so nothing has changed: {error}. CONFIG"
+            " SET at the drop-in's port changes it until the next start"
+        ) from None
 
 
 def _stored(

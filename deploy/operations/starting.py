@@ -88,7 +88,7 @@ from deploy.local.record import (
 )
 from deploy.local.report import Reporter
 from deploy.local.service_manager import ServiceManager
-from deploy.local.shared_settings import key_of, with_changes
+from deploy.local.shared_settings import USER, key_of, with_changes
 from deploy.local.wanted_cluster import (
     ANY_PORT,
     NO_ROUTER,
@@ -215,7 +215,8 @@ class _Start:
         self._failed_start = found if self._origin is Stage.CREATING else None
         self._conf = FollowedConf(options, self._known, is_running=bool(self._running))
         self._options = self._conf.options
-        self._companions: list[Companion] = [self._conf]
+        self._companions: list[Companion] = []
+        self._user_edits: UserEdits | None = None
 
     def run(self, fork_server: ForkServer | None, service_manager: ServiceManager) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
@@ -339,7 +340,11 @@ class _Start:
         options = self._options
         before = None if self._known is None else self._known.settings
         edits = UserEdits(plan, before, options.file_settings, options.typed_settings)
-        self._companions.append(EditsAtStart(edits, plan, is_new=self._known is None))
+        if reset := self._conf.plan_reset(plan, [USER + name for name in edits.names]):
+            edits.refuse_password_beside_line()
+
+        self._user_edits = edits
+        self._companions += [*reset, EditsAtStart(edits, plan, is_new=before is None, warns=not reset)]
 
     def _fitted(self, record: ClusterRecord, source: BackupSource | None) -> ClusterRecord:
         """Leaves out a new drop-in's replica if its container lacks the memory. Raises Failed."""
@@ -556,6 +561,8 @@ class _Start:
             write_record(self._directory, replace(self._known, settings=settings, launcher=None, started=()))
         with contextlib.suppress(OSError):  # on a full disk, too
             self._conf.take_back()
+            if self._user_edits is not None:
+                self._user_edits.take_back()
             if self._has_made_password:
                 password_file(self._directory).unlink()
 

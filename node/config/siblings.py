@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from node.config.config import Config
 
 LAUNCHER_LOCK: Final = "cluster.lock"
+RESUMES_LOG: Final = "cluster.resumes-log"  # exists while a start undoes CONFIG SET appendonly no
 
 
 @lru_cache(maxsize=1)  # each INFO of a drop-in asks, and pathlib is slow
@@ -40,6 +41,10 @@ class Siblings:
     def has(self, kind: str, port: int) -> bool:
         """Whether the cluster has a 'node' or a 'router' at this port."""
         return exists(self.directory / f"{kind}-{port}")
+
+    def resumes_log(self) -> bool:
+        """Whether the nodes must load their logs, although the cluster's setting still turns them off."""
+        return exists(self.directory / RESUMES_LOG)
 
     def count_nodes(self) -> int:
         """At least 1. Raises OSError."""

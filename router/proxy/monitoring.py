@@ -213,8 +213,9 @@ class Monitoring:
 
         # A drop-in shows one stand-alone server.
         yield
-        if "server" in sections and question.hides_cluster and (conf := followed_conf(self._router.config)):
-            sections["server"] = list((dict(sections["server"]) | {"config_file": conf.path}).items())
+        if "server" in sections and (conf := followed_conf(self._router.config)):
+            name = "config_file" if question.hides_cluster else "grapevine_redis_conf"
+            sections["server"] = list((dict(sections["server"]) | {name: conf.path}).items())
         if "cluster" in sections and question.hides_cluster:
             sections["cluster"] = stand_alone_info(sections["cluster"])
 

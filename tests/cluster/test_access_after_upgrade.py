@@ -8,6 +8,7 @@ import subprocess
 from contextlib import ExitStack
 
 import pytest
+import redis
 import yaml
 
 from client.login import MEMBER_USER
@@ -109,6 +110,40 @@ def test_a_revoked_password_stays_revoked(cluster, kind):
         cluster.cold_start(NEW)
         assert cluster.admits(user, revoked) == {False}
         cluster.check_data(NEW)
+
+
+@pytest.mark.parametrize("kind", ["requirepass", "aclfile"])
+def test_stored_settings_and_users_stay_until_the_file_has_them(cluster, kind):
+    def values():
+        return [cluster.setting(name) for name in ("hz", "timeout", "maxclients", "maxmemory-samples")]
+
+    create(cluster, kind)
+    for command in ("CONFIG SET hz 31", "CONFIG REWRITE", "CONFIG SET timeout 500 maxclients 900"):
+        assert cluster.ask(command) == "OK"
+    assert cluster.ask(f"ACL SETUSER stored on >s {ALL}") == "OK"
+    cluster.run(OLD, "restart", "--set", "maxmemory-samples=7")
+
+    assert "maxclients, timeout, user stored, and override" in cluster.cold_start(NEW)
+    assert cluster.ask(f"ACL SETUSER passing on >p {ALL}") == "OK"
+    cluster.conf.write_text(cluster.conf.read_text() + "maxclients 800\n")
+    cluster.cold_start(NEW)
+    assert values() == [{"31"}, {"500"}, {"800"}, {"7"}]
+    assert (cluster.admits("stored", "s"), cluster.admits("passing", "p")) == ({True}, {False})
+
+    assert cluster.ask("CONFIG REWRITE") == "OK"
+    assert kind != "aclfile" or cluster.ask("ACL SAVE") == "OK"
+    assert "and override" not in cluster.cold_start(NEW)
+    assert values() == [{"31"}, {"500"}, {"800"}, {"7"}]
+    assert cluster.admits("stored", "s") == {True}
+
+
+def test_a_password_that_a_command_has_removed_returns(cluster):
+    create(cluster, "requirepass")
+    with redis.Redis(*cluster.router, **cluster.access) as client:
+        client.config_set("requirepass", "")
+
+    cluster.cold_start(NEW)
+    assert (cluster.admits(None, None), cluster.admits(None, "secret")) == ({False}, {True})
 
 
 def test_tls_lines_keep_their_meaning(cluster):

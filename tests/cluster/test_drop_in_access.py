@@ -44,21 +44,29 @@ def test_a_change_is_everywhere_when_its_reply_comes(server):
     assert not admits(server, "app 19")
 
 
-def test_what_a_command_has_revoked_stays_revoked_until_its_line_is_edited(server):
-    lines = ("requirepass a", "user bob on >b ~* +@all")
-    server.up(*lines)
+def test_what_a_command_has_revoked_stays_revoked_until_a_cold_start(server):
+    server.up("requirepass a", "user bob on >b ~* +@all")
     assert server.ask("AUTH a|ACL DELUSER bob|CONFIG SET requirepass c") == "OK"
 
-    server.run("restart")
-    server.run("down")
-    server.run("up", "--detach")
-    output = server.restart(*lines)
-    assert "changed the user bob" in output
-    assert "overrides requirepass" in output
+    server.run("restart", "--config", str(server.conf))
     assert [admits(server, each) for each in ("a", "bob b", "c")] == [False, False, True]
 
-    server.restart("requirepass d", "user bob on >e ~* +@all")
-    assert [admits(server, each) for each in ("c", "bob e", "d")] == [False, True, True]
+    server.run("down")
+    assert "user bob, user default" in server.run("up", "--detach")
+    assert [admits(server, each) for each in ("a", "bob b", "c")] == [True, True, False]
+
+
+def test_a_password_of_set_holds_until_its_line_is_edited(server):
+    server.up("requirepass a")
+    server.run("restart", "--set", "requirepass=b")
+    assert server.ask("AUTH b|CONFIG SET requirepass c") == "OK"
+
+    server.restart("requirepass a")
+    assert [admits(server, each) for each in "abc"] == [False, True, False]
+
+    server.restart("requirepass d", "user default on >d ~* +@all")
+    assert [admits(server, each) for each in "bd"] == [False, True]
+    assert "override it" in grapevine("restart", "--set", "requirepass=e", "--dir", str(server.home)).stderr
 
 
 def test_a_removed_password_returns_unless_the_file_is_rewritten(server):
@@ -144,10 +152,12 @@ def test_a_new_member_is_told_of_the_key(server, tmp_path):
         wait_until(lambda: f":{server.ports[3]}@" in server.ask("AUTH a|GRAPEVINE CLUSTER NODES"))
 
 
-@pytest.mark.parametrize("first", [(), ("requirepass a",), ("user default on >a ~* +@all",)])
+@pytest.mark.parametrize("first", [(), ("--set=requirepass=a",), ("--set=user=default on >a ~* +@all",)])
 @pytest.mark.parametrize("edit", ["requirepass=c", "user=default on >c ~* +@all"])
-def test_a_failed_start_is_no_edit_back_to_an_earlier_login(server, first, edit):
-    server.up(*first)
+def test_without_a_file_a_failed_start_is_no_edit_back_to_an_earlier_login(server, first, edit):
+    server.run(
+        "up", "--drop-in", "--detach", f"--port={server.ports[0]}", f"--router-port={server.port}", *first
+    )
     assert server.ask("AUTH a|ACL SETUSER default resetpass >b") == "OK"
     server.run("down")
     wrong = ("--set", edit, "--set", "unixsocket=/nothing/socket")
@@ -203,7 +213,7 @@ def test_a_load_that_loses_its_majority_and_its_client_is_completed(server, tmp_
         wait_until(lambda port=port: last(port, "AUTH app199 a") == "OK")
 
 
-def test_a_kill_right_after_a_command_neither_undoes_it_nor_hides_an_edit(server):
+def test_a_kill_right_after_a_command_does_not_make_it_last(server):
     server.up("user bob on >a", "user eve on >a")
     for command in ("ACL DELUSER eve", "ACL SETUSER bob >leaked"):
         processes = server.processes().values()
@@ -213,7 +223,7 @@ def test_a_kill_right_after_a_command_neither_undoes_it_nor_hides_an_edit(server
         wait_until(lambda processes=processes: not any(map(is_alive, processes)))
 
         server.up("user bob on >b" if "bob" in command else "user bob on >a", "user eve on >a")
-        assert not admits(server, "eve a")
+        assert admits(server, "eve a")
 
     assert server.ask("ACL SETUSER bob") == "OK"  # a vote brings up whatever the voters have accepted
     assert [admits(server, each) for each in ("bob leaked", "bob b")] == [False, True]

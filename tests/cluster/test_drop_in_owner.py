@@ -12,8 +12,7 @@ from deploy.local.first_start import OPENED_FILE
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, write_record
 from deploy.operations import restart_remote
-from node.acl.users_record import USERS_FILE
-from router.conf_record import RECORD_FILE, read_conf_record, write_conf_record
+from router.conf_record import RECORD_FILE
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
 from tests.cluster.owned_drop_in import DropIn
@@ -81,7 +80,7 @@ def test_data_that_0_10_has_left_without_formed_stays(server):
     (server.home / OPENED_FILE).unlink()
     (server.home / RECORD_FILE).unlink()
 
-    assert re.search("kept from an earlier start.* timeout[,.]", server.up())
+    assert re.search(r"kept from an earlier --set.* timeout\b", server.up())
     assert server.ask("GET a") == "1"
 
 
@@ -91,9 +90,9 @@ def test_edits_lose_neither_data_nor_the_password(server):
 
     server.port = server.ports[3]
     said = server.restart("hz 25", "dbfilename other.rdb")
-    reset = f"config reset --dir {server.home}"
-    for words in ("requirepass stays", f"{reset} hz", f"{reset} timeout", "user bob is removed"):
+    for words in ("requirepass stays", "had set them: hz, timeout, user bob", "user bob is removed"):
         assert words in said
+    assert server.ask("AUTH p|CONFIG GET hz") == "['hz', '25']"
     assert "NOAUTH" in server.ask("GET a")
     assert "WRONGPASS" in server.ask("AUTH bob b")
     assert server.ask("AUTH p|GET a") == "1"
@@ -199,17 +198,47 @@ def test_shutdown_save_at_a_router_that_ends_alone(server):
     wait_until(lambda: f"router-{router} is back" in (server.home / "launcher.log").read_text())
 
 
-def test_an_overridden_requirepass_is_named_and_an_edited_one_counts(server):
-    server.up("requirepass a")
-    server.ask("AUTH a|ACL SETUSER default resetpass >b")
-    assert "overrides requirepass" in server.restart("requirepass a")
+def test_config_set_lasts_in_the_file_or_is_refused(server):
+    server.up("hz 20")
+    server.ask("CONFIG SET timeout 8")
+    server.run("config", "set", "hz=30", "maxmemory=9mb", "router-split-batches=yes")
+    server.run("config", "reset", "maxmemory")
 
-    as_after_a_short_start = replace(read_conf_record(server.home), edited=["requirepass"])
-    write_conf_record(server.home, as_after_a_short_start)
-    (server.home / USERS_FILE).unlink()  # 0.11 has none
-    assert "overrides" not in server.restart("requirepass a")
-    assert server.ask("AUTH a") == "OK"
-    assert "WRONGPASS" in server.ask("AUTH b")
+    aside = server.conf.rename(server.conf.with_name("aside"))
+    refused = grapevine("config", "set", "hz=40", "--dir", str(server.home))
+    assert (refused.returncode, server.ask("CONFIG GET hz")) == (1, "['hz', '30']")
+    assert "router-split-batches" not in aside.rename(server.conf).read_text()
+
+    server.run("down")
+    server.run("up", "--detach", "--config", str(server.conf))
+    for name, value in {"hz": 30, "timeout": 0, "maxmemory": 0, "router-split-batches": "yes"}.items():
+        assert server.ask(f"CONFIG GET {name}") == f"['{name}', '{value}']"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("saves", [False, True])
+def test_a_log_that_a_command_has_turned_off_counts_again_unless_a_snapshot_is_newer(server, saves):
+    lines = ("appendonly yes", 'save ""')
+    server.up(*lines)
+    server.ask("SET a logged|CONFIG SET appendonly no" + "|SET a saved|SAVE" * saves)
+
+    for _ in range(2):
+        server.restart(*lines)
+        assert server.ask("GET a") == ("saved" if saves else "logged")
+        assert server.ask("CONFIG GET appendonly") == "['appendonly', 'yes']"
+
+
+@pytest.mark.long
+def test_a_set_holds_until_a_later_edit_of_its_line(server):
+    server.up("hz 20")
+    server.ask("CONFIG SET hz 21")
+    server.conf.write_text(server.conf.read_text().replace("hz 20", "hz 22"))
+    server.run("restart", "--set", "hz=23")
+    assert server.ask("CONFIG GET hz") == "['hz', '23']"
+
+    for line, value in ((22, 23), (24, 24)):
+        server.restart(f"hz {line}")
+        assert server.ask("CONFIG GET hz") == f"['hz', '{value}']"
 
 
 def test_the_password_moves_into_an_aclfile_and_outlasts_another(server, tmp_path):

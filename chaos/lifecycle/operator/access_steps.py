@@ -1,7 +1,6 @@
 """An owner's changes of access: passwords, users, the aclfile, TLS, ports and `bind`. See owner_steps.py.
 
-They leave out two differences by design. No edit drops the last password, and each command is saved at once,
-because a drop-in keeps its effect through a restart anyway.
+They leave out one difference by design: no edit drops the last password.
 """
 
 from __future__ import annotations
@@ -15,10 +14,8 @@ from typing import Final
 
 import trio
 
-from chaos.launching import run_command
 from chaos.lifecycle.machine import OWN_HOST
-from chaos.lifecycle.model import Failure
-from chaos.lifecycle.operator.owned import WAIT_S, Owned
+from chaos.lifecycle.operator.owned import Owned
 from chaos.lifecycle.operator.owner_certificates import CLIENT_OF, showing
 from chaos.lifecycle.operator.owner_steps import interrupt_start, shown
 from chaos.lifecycle.operator.visitors import PASSWORDS, beyond, visit_all
@@ -66,6 +63,11 @@ class Guarded(Owned):
         super().spawn()
         self.port = self.port or int(self.line("tls-port"))
 
+        # What commands have changed ends here.
+        users = self.aclfile if self.line("aclfile") and self.aclfile.exists() else self.conf
+        self.has_admin = f"user {ADMIN.user} " in users.read_text()
+        self.ca = Path(self.line("tls-ca-cert-file")).stem
+
     async def ask(self, *words: bytes | str | int, database: int = 0, login: Login | None = None) -> Reply:
         certificate = CLIENT_OF.get(self.ca, "")
         with using_tls(showing(self.home.parent, certificate) if self.line("port") == "0" else None):
@@ -73,21 +75,6 @@ class Guarded(Owned):
 
     async def send(self, *commands: str) -> list[object]:
         return [shown(await self.ask(*each.split(" "))) for each in commands]
-
-    async def tool(self, *words: str) -> tuple[int | None, str]:
-        """The exit status and the output of a grapevine command."""
-        program = self.command[: self.command.index("up")]
-        return await run_command([*program, *words, "--dir", str(self.cluster)], within_s=3 * WAIT_S)
-
-    async def until_healthy(self) -> str:
-        """The output of `grapevine status`, once all processes run and the replicas are in sync."""
-        output = ""
-        with trio.move_on_after(WAIT_S):
-            while True:
-                status, output = await self.tool("status")
-                if status == 0 and "stop it" in self.output:
-                    return output
-        raise Failure(f"grapevine status says: {output[-600:]}")
 
 
 # ---- files -----------------------------------------------------------------------------------------------
@@ -184,6 +171,9 @@ async def wrong_edit(server: Guarded, rng: Random) -> object:
 
 
 async def rolling_edit(server: Guarded, rng: Random) -> object:
+    """Redis cannot keep a command's change through a restart, so both begin with a cold start."""
+    await server.stop()
+    await server.start()
     write_users(server, rng)
     if server.cluster is not None:
         await server.until_healthy()
@@ -195,7 +185,18 @@ async def rolling_edit(server: Guarded, rng: Random) -> object:
     return 0
 
 
-async def _save(server: Guarded) -> list[object]:
+async def rolling_restart(server: Guarded, _rng: Random) -> object:
+    """It keeps what commands have changed. Redis runs on."""
+    if server.cluster is None:
+        return 0
+    await server.until_healthy()
+    status, output = await server.tool("restart")
+    return status and output
+
+
+async def _perhaps_save(server: Guarded, rng: Random) -> list[object]:
+    if rng.random() < 0.5:
+        return []
     return await server.send("ACL SAVE" if server.line("aclfile") else "CONFIG REWRITE")
 
 
@@ -206,7 +207,7 @@ async def acl_commands(server: Guarded, rng: Random) -> object:
         change = rng.choice(("", "off", "-@dangerous", f"reset {_login_rules(rng)} {rng.choice(RIGHTS)}"))
         replies += await server.send(f"ACL SETUSER {name} {change}" if change else f"ACL DELUSER {name}")
         server.has_password |= name == "default" and change.startswith(("off", "reset"))
-    return replies, await _save(server)
+    return replies, await _perhaps_save(server, rng)
 
 
 async def set_password(server: Guarded, rng: Random) -> object:
@@ -217,7 +218,7 @@ async def set_password(server: Guarded, rng: Random) -> object:
     if replies[-1] == b"OK":
         server.password = password
         server.has_password = True
-    return replies, await server.parameter("requirepass"), await _save(server)
+    return replies, await server.parameter("requirepass"), await _perhaps_save(server, rng)
 
 
 async def acl_load(server: Guarded, rng: Random) -> object:
@@ -247,7 +248,7 @@ async def set_network(server: Guarded, rng: Random) -> object:
 
     reply = await server.ask("CONFIG", "SET", *(word for pair in values.items() for word in pair))
     server.ca = ca
-    return shown(reply), await server.send("CONFIG REWRITE")
+    return shown(reply), await server.send(*rng.choice(([], ["CONFIG REWRITE"])))
 
 
 async def crash(server: Guarded, rng: Random) -> None:
@@ -317,6 +318,7 @@ ACCESS_STEPS: Final[Mapping[str, Callable[[Guarded, Random], Awaitable[object]]]
         edit_network,
         wrong_edit,
         rolling_edit,
+        rolling_restart,
         acl_commands,
         set_password,
         acl_load,

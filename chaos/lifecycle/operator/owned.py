@@ -175,6 +175,21 @@ class Owned:
             return
         raise Failure(f"{self.name} does not {what}: {self.output[-600:]}")
 
+    async def tool(self, *words: str) -> tuple[int | None, str]:
+        """The exit status and the output of a grapevine command."""
+        program = self.command[: self.command.index("up")]
+        return await run_command([*program, *words, "--dir", str(self.cluster)], within_s=3 * WAIT_S)
+
+    async def until_healthy(self) -> str:
+        """The output of `grapevine status`, once all processes run and the replicas are in sync."""
+        output = ""
+        with trio.move_on_after(WAIT_S):
+            while True:
+                status, output = await self.tool("status")
+                if status == 0 and "stop it" in self.output:
+                    return output
+        raise Failure(f"grapevine status says: {output[-600:]}")
+
     # ---- as a client -------------------------------------------------------------------------------------
 
     async def ask(self, *words: bytes | str | int, database: int = 0, login: Login | None = None) -> Reply:

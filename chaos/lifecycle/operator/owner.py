@@ -43,7 +43,7 @@ SHARES_WITH_MOVES: Final = {"kept-path": 0.7, "log": 0.4, "no-replica": 0.4, "sh
 ABOUT_ACCESS: Final = frozenset({"users", "network", *ACCESS_STEPS})
 PLAIN_STEPS: Final = {**OWNER_STEPS, **MOVE_STEPS}
 BESIDE_MOVES: Final = ("power_failure", "short_start", "copy_back", "way_back", "edit")
-BESIDE_ACCESS: Final = ("signals", "short_start")  # the other steps rely on a plain port and on `default`
+BESIDE_ACCESS: Final = ("signals", "short_start")  # the other steps need a plain port and `default`
 
 
 def drawn_owner_events(seed: int) -> list[str]:
@@ -53,13 +53,13 @@ def drawn_owner_events(seed: int) -> list[str]:
     """
     rng = Random(seed)
     if seed % 2:
-        kinds = rng.sample([*ACCESS_STEPS, *BESIDE_ACCESS], rng.randint(4, 7))
+        kinds = [rng.choice(BESIDE_ACCESS), *rng.sample(list(ACCESS_STEPS), rng.randint(3, 6))]
         habits = ["users", "network", *(each for each in OPTIONS if rng.random() < 0.2)]
     elif seed % 4 == 0:
         kinds = [rng.choice(BESIDE_MOVES), *rng.sample(list(MOVE_STEPS), rng.randint(3, 6))]
         habits = [each for each, share in SHARES_WITH_MOVES.items() if rng.random() < share]
     else:
-        kinds = ["edit", *rng.sample(list(OWNER_STEPS), rng.randint(3, 6))]
+        kinds = ["edit", "change", *rng.sample(list(OWNER_STEPS), rng.randint(3, 6))]
         habits = [each for each in OWNER_HABITS if each not in ABOUT_ACCESS and rng.random() < 0.3]
     return [f"{name}:{number}" for number, name in enumerate([*habits, *rng.choices(kinds, k=STEPS)])]
 

@@ -32,6 +32,7 @@ LINES: Final[Mapping[str, tuple[str | None, ...]]] = {
     "maxmemory": (None, "50mb", "1gb"),
     "maxmemory-policy": (None, "allkeys-lfu"),
     "timeout": (None, "300"),
+    "hz": (None, "20", "30"),
     "user bob": (None, "on >first ~* &* +@all", "on >second ~* &* +@read +@connection"),
     "rename-command SPOP": (None, '""'),
     "rename-command DBSIZE": (None, '""'),
@@ -42,6 +43,9 @@ CHANGES: Final = (
     "CONFIG SET maxmemory 70mb",
     "CONFIG SET timeout 500",
     "CONFIG SET maxmemory-policy volatile-ttl",
+    "CONFIG SET save ",
+    "CONFIG SET hz 30",
+    "ACL SETUSER eve on >first ~* &* +@all",
     "ACL SETUSER bob reset on >second ~* &* +@all",
     "ACL DELUSER bob",
 )
@@ -270,22 +274,47 @@ async def edit(server: Owned, rng: Random) -> None:
     await server.start()
 
 
+async def change(server: Owned, rng: Random) -> list[object]:
+    """Its effects last until the next start."""
+    return [shown(await server.ask(*each.split(" "))) for each in rng.sample(CHANGES, rng.randint(1, 3))]
+
+
 async def rewrite(server: Owned, rng: Random) -> object:
-    """Without CONFIG REWRITE the two would differ, because a cluster keeps such changes."""
-    commands = [*rng.sample(CHANGES, rng.randint(1, 3)), "CONFIG REWRITE"]
-    return [shown(await server.ask(*each.split())) for each in commands]
+    return await change(server, rng), shown(await server.ask("CONFIG", "REWRITE"))
+
+
+async def config_command(server: Owned, rng: Random) -> object:
+    """`grapevine config set` is CONFIG SET and an edit of that one line."""
+    name, value = rng.choice((("timeout", "700"), ("hz", "20"), ("maxmemory", "90mb")))
+    if server.cluster is not None:
+        await server.until_healthy()
+        status, output = await server.tool("config", "set", name, value)
+        return status and output
+
+    await server.ask("CONFIG", "SET", name, value)
+    server.edit(name, value)
+    return 0
 
 
 async def look(server: Owned) -> dict[str, object]:
     """The data, and the effects of LINES."""
     found = await server.read()
-    for name in ("save", "maxmemory", "maxmemory-policy", "timeout", "appendonly", "pidfile", "logfile"):
+    for name in (
+        "save",
+        "maxmemory",
+        "maxmemory-policy",
+        "timeout",
+        "hz",
+        "appendonly",
+        "pidfile",
+        "logfile",
+    ):
         found[name] = await server.parameter(name)
     found["port"] = int(await server.parameter("port")) - server.first_port
     for command in ("SPOP none", "DBSIZE"):
         found[command] = shown(await server.ask(*command.split()))
 
-    for login in (Login(), Login("bob", "first"), Login("bob", "second")):
+    for login in (Login(), Login("bob", "first"), Login("bob", "second"), Login("eve", "first")):
         with suppress(NoAnswer):
             reply = await server.ask("DEL", "none", login=login)
             found[f"login {login.user} {login.password}"] = shown(reply)
@@ -302,6 +331,6 @@ OWNER_STEPS: Final[Mapping[str, Callable[[Owned, Random], Awaitable[object]]]] =
     step.__name__: step
     for step in (
         signals, stop_service, shutdown, wrong_shutdown, power_failure, short_start, save, nightly_copy,
-        remote_copy, way_back, copy_back, edit, rewrite, busy_stop, health_check,
+        remote_copy, way_back, copy_back, edit, change, rewrite, config_command, busy_stop, health_check,
     )
 }  # fmt: skip

@@ -1,9 +1,7 @@
 """Makes the owner's edits of `requirepass`, `user` lines and the aclfile count against the cluster's users.
 
-After an ACL command, the processes ignore what their configuration says about that user. That must stay so
-for an old line, or a restart would bring a revoked password back. But an edited line takes effect, by a vote.
-
-Only what a command names can be an edit. After a failed start, the stored settings differ too.
+After an ACL command, the processes ignore what their configuration says about that user. But an edited line
+takes effect, by a vote. A drop-in's cold start also ends the commands' changes (owner/overrides.py).
 """
 
 from __future__ import annotations
@@ -19,13 +17,20 @@ from client.login import WAY_BACK_PREFIX
 from client.resp import as_bytes
 from client.settings import DECIDE_MS
 from deploy.local.access.default_user import WantedPassword, has_other_password, require_password
-from deploy.local.access.users import config_of_members, keeps_out, lines_in, users_at, users_in
+from deploy.local.access.users import (
+    config_of_members,
+    configured_lines,
+    configured_users,
+    keeps_out,
+    lines_in,
+    users_at,
+)
 from deploy.local.companion import Companion
 from deploy.local.member_states import any_state_shows, decided_users
 from deploy.local.resizing import answering_port
 from deploy.local.shared_settings import DEFAULT_USER, USER, by_key
-from node.acl.rules import RuleError, password_digest
-from node.acl.user_lines import lines_by_name, read_aclfile
+from node.acl.rules import password_digest
+from node.acl.user_lines import lines_by_name
 from node.acl.users import DEFAULT
 from node.acl.users_record import UsersRecord, read_users_record, write_users_record
 from node.config.config_file import split_rules
@@ -62,11 +67,8 @@ class UserEdits:
         self._is_typed = "requirepass" in by_key(typed)
         self._is_named = self._is_typed or "requirepass" in by_key(of_file)
 
-        # What the configuration says now. With a relative path, each process has an aclfile of its own.
-        aclfile = config.text("aclfile") if Path(config.text("aclfile")).is_absolute() else ""
-        lines = _read(aclfile) if aclfile else list(lines_in(plan.settings).values())
-        self._where = aclfile or "the configuration"
-        self._wanted = users_in(config, lines, self._where)
+        lines, aclfile = configured_lines(plan)
+        self._wanted = configured_users(plan)
         named = lines_by_name(lines)
         self._now = UsersRecord(named, [digest_in(plan.settings)], aclfile, named if aclfile else {})
 
@@ -75,26 +77,22 @@ class UserEdits:
         had_line = DEFAULT_USER in old or bool(old.get("aclfile"))
         self._may_change_login = had_line or DEFAULT in named or self._is_named  # of `default`
 
-        # The edited lines.
-        given = named if aclfile else lines_in([*of_file, *typed])
-        differing = {name for name, _ in named.items() ^ last.applied.items()}
-        is_unknown = bool(config.text("aclfile")) and not aclfile
-        self._edited = [] if is_unknown else sorted(differing - (named.keys() - given.keys()))
-        self._applied = {name: line for name, line in last.applied.items() if name not in self._edited}
-        self._applied |= {name: named[name] for name in self._edited if name in named}
+        if config.text("aclfile") and not aclfile:  # the processes' own files are unknown
+            self._now = replace(self._now, applied=last.applied)
+        self._edited = sorted({name for name, _ in self._now.applied.items() ^ last.applied.items()})
 
-        # The edited password. Only --set removes one.
         if self._password:
-            self.has_new_password = self._is_named and self._now.passwords[0] not in last.passwords
-        else:
+            self.has_new_password = self._now.passwords[0] not in last.passwords
+        else:  # only --set removes one
             self.has_new_password = self._is_typed and bool(old.get("requirepass"))
 
-        # Without a decision, the settings are in force, whatever a failed start has recorded.
-        for name in differing & (named.keys() - given.keys()):
-            if not _is_decided(plan, name):
-                self._applied[name] = named[name]
-        if not self._is_named and (self._now.passwords[0] in last.passwords or _is_decided(plan, DEFAULT)):
-            self._now = replace(self._now, passwords=last.passwords)
+    def refuse_password_beside_line(self) -> None:
+        """Raises Failed if a drop-in's next cold start would undo the password of --set."""
+        if self._is_typed and self.has_new_password and self._password and not self._has_only_password():
+            raise Failed(
+                f"--set requirepass: the line of the user default in {self._now.aclfile or 'redis.conf'} has"
+                " passwords, which override it: change them there"
+            )
 
     @property
     def names(self) -> set[str]:
@@ -108,7 +106,11 @@ class UserEdits:
 
     def finish(self) -> None:
         """Records that the edits are in force. Raises OSError."""
-        write_users_record(self._directory, replace(self._now, applied=self._applied))
+        write_users_record(self._directory, self._now)
+
+    def take_back(self) -> None:
+        """After a failed start, whose settings must not count as edited back. Raises OSError."""
+        write_users_record(self._directory, self._last)
 
     def contradict(self, state: SavedState) -> bool:
         """Whether a member with this state would ignore an edit, or the demand for a password."""
@@ -145,9 +147,14 @@ class UserEdits:
             await call_ok(node, "ACL", "SETUSER", DEFAULT, "nopass", timeout_ms=DECIDE_MS)
 
     def _sets_password(self) -> bool:
+        return bool(self._password) and (
+            self._has_only_password() or (self._is_typed and self.has_new_password)
+        )
+
+    def _has_only_password(self) -> bool:
         """A line for `default` may have passwords of its own."""
-        is_only = _passwords_in(self._wanted[DEFAULT]) == [f"#{password_digest(as_bytes(self._password))}"]
-        return bool(self._password) and (is_only or self._is_typed)
+        digests = [word for word in split_rules(self._wanted[DEFAULT]) if word.startswith("#")]
+        return digests == [f"#{password_digest(as_bytes(self._password))}"]
 
     def _change(self, name: str, present: Mapping[str, str]) -> list[str]:
         if name not in self._wanted:
@@ -166,29 +173,28 @@ class UserEdits:
     async def name_overridden(self, node: Address, note: Note) -> None:
         """Warns of each line that has no effect. Raises Failed."""
         lines = self._now.applied
-        remedy = (
-            "ACL SAVE updates the file" if self._now.aclfile else "CONFIG REWRITE updates a drop-in's file"
-        )
-        way_to_undo = ", and ACL LOAD undoes the change" if self._now.aclfile else ""
+        remedy = ". ACL SAVE updates the file, and ACL LOAD undoes the change" if self._now.aclfile else ""
         present = await users_at(node) if lines else {}
         removable = {name for name in present if name != DEFAULT and not name.startswith(WAY_BACK_PREFIX)}
         for name in sorted(lines.keys() | (removable if self._now.aclfile else set())):
             if self._wanted.get(name) != present.get(name):
-                note(
-                    f"warning: an ACL command has changed the user {name}, and overrides {self._where}."
-                    f" {remedy}{way_to_undo}"
-                )
+                where = self._now.aclfile or "the configuration"
+                note(f"warning: an ACL command has changed the user {name}, and overrides {where}{remedy}")
 
         if self._is_named and self._sets_password() and await has_other_password(node, self._password):
-            note(f"warning: a command has changed the password, and overrides requirepass. {remedy}")
+            note(f"warning: a command has changed the password, and overrides requirepass{remedy}")
 
 
 class EditsAtStart(Companion):
-    """Applies the edits before any client can log in at a router. Raises OSError."""
+    """Applies the edits before any client can log in at a router. Raises OSError.
 
-    def __init__(self, edits: UserEdits, plan: ClusterPlan, *, is_new: bool) -> None:
+    Args:
+        warns: of the lines that commands override.
+    """
+
+    def __init__(self, edits: UserEdits, plan: ClusterPlan, *, is_new: bool, warns: bool) -> None:
         self._edits = edits
-        self._is_new = is_new
+        self._warns = warns and not is_new
         self.holds_clients = not is_new and any_state_shows(plan, edits.contradict)
         if self.holds_clients:
             edits.begin()
@@ -204,7 +210,7 @@ class EditsAtStart(Companion):
             cluster.reporter.note(f"warning: the next start will apply the edits of users again: {error}")
 
     async def before_ready(self, cluster: Launched) -> None:
-        if self._is_new:
+        if not self._warns:
             return
         try:
             node = cluster.plan.address_of(await answering_port(cluster.plan))
@@ -247,10 +253,6 @@ def _last_record(directory: Path, before: Sequence[str], now: UsersRecord) -> Us
     return replace(record or UsersRecord(applied), passwords=passwords)
 
 
-def _is_decided(plan: ClusterPlan, name: str) -> bool:
-    return any_state_shows(plan, lambda state: name in decided_users(state))
-
-
 async def _users_if_allowed(node: Address) -> dict[str, str] | None:
     """None if the owner has chosen a `masteruser` without that right. Raises Failed."""
     try:
@@ -259,16 +261,3 @@ async def _users_if_allowed(node: Address) -> dict[str, str] | None:
         if "NOPERM" not in str(error):
             raise
         return None
-
-
-def _read(aclfile: str) -> Sequence[str]:
-    try:
-        return read_aclfile(Path(aclfile))
-    except RuleError as error:
-        raise Failed(
-            f"aclfile: {error}. Restore it, or create an empty file to start without users"
-        ) from None
-
-
-def _passwords_in(line: str) -> list[str]:
-    return [word for word in split_rules(line) if word.startswith("#")]

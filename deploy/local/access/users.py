@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,14 +10,19 @@ from client.call import call_ok
 from client.errors import Failed
 from client.login import MEMBER_USER
 from deploy.local.access.password import password_settings, shared_config
+from deploy.local.member_states import state_shows
 from deploy.local.shared_settings import USER, by_key, with_changes
+from gossip.topology import USER_PREFIX
+from gossip.votes import Value
 from node.acl.rules import Account, CommandCatalogue, RuleError
 from node.acl.user_lines import OF_SHARDS, lines_by_name, read_aclfile, read_users
+from node.acl.user_lists import all_users
 from node.config.config_file import split_rules
 
 if TYPE_CHECKING:
     from client.topology import Address
     from deploy.local.plan import ClusterPlan
+    from gossip.saved_state import SavedState
     from node.config.config import Config
 
 
@@ -29,6 +34,42 @@ async def users_at(address: Address) -> dict[str, str]:
     users = {split_rules(line)[1]: line.removeprefix("user ") for line in lines}
     users.pop(MEMBER_USER, None)
     return users
+
+
+def stored_users(plan: ClusterPlan) -> dict[str, str]:
+    """The newest rules in the readable state files, by name; '' for a deleted user."""
+    registers: list[tuple[str, Value]] = []
+
+    def collect(state: SavedState) -> bool:
+        decided = (state.registers or {}).get("decided")
+        for name, item in decided.items() if isinstance(decided, Mapping) else ():
+            if name.startswith(USER_PREFIX):
+                registers.append((name.removeprefix(USER_PREFIX), Value.from_wire(item)))
+        return False
+
+    for process in plan.processes():
+        state_shows(plan, process, collect)
+    registers.sort(key=lambda each: each[1].version)
+    return all_users({name: str(value.data or "") for name, value in registers})
+
+
+def configured_lines(plan: ClusterPlan) -> tuple[Sequence[str], str]:
+    """The `user` lines, and the aclfile that has them or ''. Raises Failed if that cannot be read."""
+    aclfile = config_of_members(plan).text("aclfile")
+    if not Path(aclfile).is_absolute():  # with a relative path, each process has a file of its own
+        return list(lines_in(plan.settings).values()), ""
+    try:
+        return read_aclfile(Path(aclfile)), aclfile
+    except RuleError as error:
+        raise Failed(
+            f"aclfile: {error}. Restore it, or create an empty file to start without users"
+        ) from None
+
+
+def configured_users(plan: ClusterPlan) -> dict[str, str]:
+    """What `users_at` finds before any command. Raises Failed, ConfigError or OSError."""
+    lines, aclfile = configured_lines(plan)
+    return users_in(config_of_members(plan), lines, aclfile or "the configuration")
 
 
 def default_in(aclfile: str) -> str | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -13,6 +13,7 @@ from deploy.local.owner.hiding import RUNNING, Stored, hiding_changes
 from deploy.local.proxy_port import DATABASES_LIMIT
 from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
 from node.config.redis_conf import BY_ANY_NAME
+from router.conf_record import ConfRecord
 
 _GUARDS: Final = ("requirepass", DEFAULT_USER, "aclfile")
 _OF_MEMBERS: Final = frozenset({"masteruser", "masterauth", USER + MEMBER_USER, DATABASES_LIMIT})
@@ -28,12 +29,25 @@ _FIND_THE_DATA: Final = frozenset(
 class Edited:
     """
     Attributes:
-        settings: all of the cluster, after the edits.
+        remaining: the cluster's settings, without those of deleted lines.
+        applied: the lines that are in force. Neither --set nor a guard holds them back.
+        recorded: the lines against which the next edits are found.
+        keys: those whose line was edited since the record, and is in force.
         held: the keys whose edit takes no effect, each with the reason.
     """
 
-    settings: tuple[str, ...]
+    remaining: tuple[str, ...]
+    applied: tuple[str, ...]
+    recorded: list[str]
+    keys: frozenset[str]
     held: Mapping[str, str]
+
+    @property
+    def settings(self) -> tuple[str, ...]:
+        """All of the cluster's, after the edits. The members' login has rules of its own."""
+        lines = [each for each in self.applied if key_of(each) not in _OF_MEMBERS]
+        replaced = by_key(lines)
+        return (*(each for each in self.remaining if key_of(each) not in replaced), *lines)
 
     def warnings(self, path: str) -> list[str]:
         return [f"warning: {path}: {key} stays as it was, because {why}" for key, why in self.held.items()]
@@ -41,35 +55,39 @@ class Edited:
 
 def follow_edits(
     settings: Sequence[str],
-    *,
-    earlier: Sequence[str],
+    record: ConfRecord,
     lines: Sequence[str],
-    typed: Iterable[str],
+    typed: Sequence[str] = (),
+    *,
     default_in: Callable[[str], str | None] = lambda _: None,
     stored: Stored = RUNNING,
 ) -> Edited:
-    """Applies a file to a cluster's settings.
+    """Applies a file's edits to a cluster's settings. So a value of --set holds until its line is edited.
 
     Args:
-        earlier: what that file has said before. Any other setting stays unless a line replaces it.
+        record: what the file has said before.
         lines: what it says now.
-        typed: the settings of --set. The file has no say about their keys, and the caller adds them.
+        typed: the settings of this --set. The file has no say about their keys, and the caller adds them.
         default_in: the rules of the user `default` in an aclfile; None if they are unknown.
         stored: the nodes' files, if they will start from those.
     """
     before = by_key(settings)
     wanted = by_key(lines)
     overriding = by_key(typed)
-    from_file = {key_of(each) for each in earlier if by_key([each]).items() <= before.items()}
-    deleted = from_file - wanted.keys() - overriding.keys() - _OF_MEMBERS
-    changed = {key for key, value in wanted.items() if before.get(key) != value} - _OF_MEMBERS
+
+    edited = {key for key, _ in by_key(record.settings).items() ^ wanted.items()}
+    due = {*edited, *record.rewritten, *record.edited, *(wanted.keys() - before.keys())}
+    due -= overriding.keys() | _OF_MEMBERS
+    deleted = (due & before.keys()) - wanted.keys()
+    changed = {key for key in due & wanted.keys() if before.get(key) != wanted[key]}
 
     held: dict[str, str] = {}
     for key in (deleted & _FIND_THE_DATA) | (changed & {"appendfilename"}):
         if wanted.get(key, default_of(key)) != before.get(key, default_of(key)):
             held[key] = "the stored data depends on it"
 
-    after = {key: value for key, value in before.items() if key not in deleted} | wanted | overriding
+    after = {key: value for key, value in before.items() if key not in deleted}
+    after |= {key: wanted[key] for key in changed} | overriding
     for key, harm in hiding_changes(before, after, stored).items():
         if key not in overriding:
             held.setdefault(key, f"{harm}. {_way_to_change(key, after.get(key, default_of(key)))}")
@@ -80,10 +98,24 @@ def follow_edits(
                 way = "'user=default on nopass ~* &* +@all'" if key == DEFAULT_USER else f"{key}="
                 held[key] = f"an edit never drops a password. To go without it, start once with --set {way}"
 
-    edited = (deleted | changed) - held.keys()
-    kept = [each for each in settings if key_of(each) not in edited]
-    defaults = [f"{key}={value}" for key, value in PRESET.items() if key in edited & deleted]
-    return Edited((*kept, *defaults, *(each for each in lines if key_of(each) in edited)), held)
+    deleted -= held.keys()
+    remaining = [each for each in settings if key_of(each) not in deleted]
+    remaining += [f"{key}={value}" for key, value in PRESET.items() if key in deleted]
+
+    in_force = {key for key, _ in wanted.items() & after.items()} | _OF_MEMBERS
+    applied = [each for each in lines if key_of(each) in in_force - held.keys() - overriding.keys()]
+
+    # A held edit is found again at each start.
+    recorded = [each for each in lines if key_of(each) not in held]
+    recorded += [f"{key.split()[0]}={before[key]}" for key in held if key in before]
+    return Edited(tuple(remaining), tuple(applied), recorded, frozenset(edited - held.keys()), held)
+
+
+def belongs_in_file(name: str, in_file: Container[str]) -> bool:
+    """Whether a cluster's setting lasts only in the file. Redis would not start with our own parameters."""
+    if name not in BY_ANY_NAME or name in _FIND_THE_DATA:
+        return False
+    return name in in_file or not BY_ANY_NAME[name].grapevine_only
 
 
 def _way_to_change(key: str, value: str) -> str:
@@ -139,8 +171,10 @@ def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> Ite
             yield f"{key} changes from {old!r} to {new!r}"
 
 
-def unexplained(settings: Sequence[str], given: Sequence[str]) -> list[str]:
-    """The keys that have an unusual value, although neither the file nor --set has `given` them."""
-    explained = by_key(given).keys() | _OF_MEMBERS
+def overriding_keys(settings: Sequence[str], lines: Sequence[str]) -> list[str]:
+    """The keys that have another value than these lines give them."""
+    wanted = by_key(lines)
     values = by_key(settings)
-    return sorted(key for key in values.keys() - explained if values[key] != default_of(key))
+    return sorted(
+        key for key in values.keys() - _OF_MEMBERS if values[key] != wanted.get(key, default_of(key))
+    )

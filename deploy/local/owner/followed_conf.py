@@ -2,25 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from client.call import call_ok
-from client.errors import Failed
-from client.settings import DECIDE_MS, settings_at
 from deploy.local.access.owner_tls import OwnerTls
 from deploy.local.access.users import default_in
-from deploy.local.companion import Companion
 from deploy.local.drop_in import is_drop_in, port_of_redis
 from deploy.local.member_states import decided_settings
-from deploy.local.owner.edits import default_of, describe_changes, follow_edits, unexplained
+from deploy.local.owner.edits import default_of, describe_changes, follow_edits, overriding_keys
 from deploy.local.owner.hiding import Stored, hiding_warnings
+from deploy.local.owner.overrides import Overrides, Reset, read_overrides, write_overrides
 from deploy.local.proxy_port import refuse_other_layout
-from deploy.local.resizing import answering_port
-from deploy.local.shared_settings import by_key, key_of
+from deploy.local.shared_settings import by_key, key_of, settings_of
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
+from deploy.operations.rolling import canonical
 from deploy.operations.stopping import saves_at_stop
 from node.config.config import Config, ConfigError
 from node.config.redis_paths import with_absolute_paths
@@ -28,20 +26,37 @@ from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
 from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record, write_conf_record
 
 if TYPE_CHECKING:
-    from client.topology import Address
-    from deploy.local.launched import Launched
     from deploy.local.plan import ClusterPlan
     from deploy.local.record import ClusterRecord
 
 _PORTS: Final = ("port", "tls-port")
 
 
-class FollowedConf(Companion):
-    """Without --config, or for another cluster than a drop-in, it changes nothing, and only warns.
+def read_lines(file: Path, typed: Sequence[str], redis_dir: str) -> tuple[str, ...]:
+    """The file's settings, also those that `typed` overrides. Raises ConfigError."""
+    try:
+        lines: Sequence[str] = settings_of(Config.load(file))
+    except ConfigError:  # --set may correct it
+        lines = [each for each in settings_of(Config.load(file, typed)) if key_of(each) not in by_key(typed)]
+    return with_absolute_paths(lines, redis_dir)
+
+
+def recorded_lines(record: ConfRecord, typed: Sequence[str]) -> Sequence[str]:
+    """The lines for a command that does not name the file. Only an edit after its --set will end that."""
+    overriding = by_key(typed)
+    with suppress(ConfigError):
+        present = read_lines(Path(record.path), typed, record.own["dir"]) if typed else ()
+        others = [each for each in record.settings if key_of(each) not in overriding]
+        return [*others, *(each for each in present if key_of(each) in overriding)]
+    return record.settings
+
+
+class FollowedConf:
+    """For a cluster that is no drop-in with a file, it changes nothing, and only warns.
 
     Attributes:
-        options: those of `up`, with the file's new port, and without the edits that take no effect.
-        known: the existing cluster, with the edits in its settings.
+        options: those of `up`, with the file's new port, and without the lines that take no effect.
+        known: the existing cluster, with the edits in its settings, and without those of CONFIG SET.
         record: the file as it is now, or else as an earlier start has read it.
         tls: what its TLS lines come to.
         notes: for the owner.
@@ -51,92 +66,106 @@ class FollowedConf(Companion):
         """Raises ConfigError, PlanError or Failed."""
         self.options = options
         self.known = known
-        # The record on disk before this start.
+        # The records on disk before this start.
         self._recorded = None if known is None else read_conf_record(options.directory)
+        self._overridden = Overrides({}) if known is None else read_overrides(options.directory)
         self.record = self._recorded
+        self._overrides = self._overridden
         self.notes: list[str] = []
         self.tls = OwnerTls(options, known, is_running=is_running)
-        self._is_restart = False  # a stopped drop-in starts with the file
+        self._is_cold = False  # a stopped drop-in starts with its file
+        self._edited: set[str] = set()  # the keys that this start changes
         # The old and the new path of each moved file, for `take_back`.
         self._moves: list[tuple[Path, Path]] = []
 
         is_for_drop_in = options.drop_in if known is None else is_drop_in(known.settings)
-        if options.config_file is None or not is_for_drop_in:
-            if known is not None and not is_running:
-                self._warn_of_hiding(known, known.settings)
+        if is_for_drop_in and options.config_file is not None:
+            self._follow_file(options.config_file, is_running=is_running)
+        elif known is None or is_running:
             return
-
-        config = Config.load(options.config_file, options.settings)
-        own = {name: config.show(name) or "" for name in (*_PORTS, *OF_THE_LAUNCHER)}
-        own["dir"] = str(Path(config.text("dir")).absolute())
-        self.options = replace(
-            options,
-            settings=with_absolute_paths(options.settings, own["dir"]),
-            file_settings=with_absolute_paths(options.file_settings, own["dir"]),
-        )
-        now = ConfRecord(str(options.config_file.absolute()), list(self.options.file_settings), own)
-        self.record = now
-        last = self._recorded if self._recorded is not None and self._recorded.path == now.path else None
-
-        self.options = self.tls.follow(self.options, config, None if last is None else last.own)
-        self.notes += self.tls.notes
-        self.notes += _renames_at_nodes(config)
-        if known is not None and is_running:
-            self._postpone(known, now, last)
-        elif known is not None:
-            self._is_restart = True
-            self._follow_settings(known, now, last)
-            self._follow_port(known, config, now, last)
+        elif is_for_drop_in and (last := self._recorded) is not None:
+            self._follow_settings(known, replace(last, settings=list(recorded_lines(last, options.settings))))
+        else:
+            self._warn_of_hiding(known, known.settings)
 
     @property
     def lines_ever(self) -> list[str]:
         """The settings that the file has given at the last start, and gives now."""
         return [*(self._recorded.settings if self._recorded else ()), *self.options.file_settings]
 
-    # ---- before the processes start ----------------------------------------------------------------------
+    def _follow_file(self, file: Path, *, is_running: bool) -> None:
+        known, last = self.known, self._recorded
+        config = Config.load(file, self.options.settings)
+        own = {name: config.show(name) or "" for name in (*_PORTS, *OF_THE_LAUNCHER)}
+        own["dir"] = str(Path(config.text("dir")).absolute())
 
-    def _postpone(self, known: ClusterRecord, now: ConfRecord, last: ConfRecord | None) -> None:
+        typed = with_absolute_paths(self.options.typed_settings, own["dir"])
+        now = ConfRecord(str(file.absolute()), list(read_lines(file, typed, own["dir"])), own)
+        self.record = now
+        self._use_lines([each for each in now.settings if key_of(each) not in by_key(typed)], typed)
+
+        self.options = self.tls.follow(self.options, config, None if last is None else last.own)
+        self.notes += self.tls.notes
+        self.notes += _renames_at_nodes(config)
+        if known is not None and is_running:
+            self._postpone(known, now)
+        elif known is not None:
+            self._follow_settings(known, now)
+            self._follow_port(known, config, now, last)
+
+    def _use_lines(self, lines: Sequence[str], typed: Sequence[str]) -> None:
+        self.options = replace(self.options, settings=(*lines, *typed), file_settings=tuple(lines))
+
+    def _postpone(self, known: ClusterRecord, now: ConfRecord) -> None:
         """A process that restarts alone must still fit those that run, so the edits wait."""
-        if last is None:
+        if (last := self._recorded) is None:
             return
+
         self.record = last
-        self._leave_out([each for each in now.settings if each not in known.settings])
+        in_force = [each for each in self.options.file_settings if each in known.settings]
+        self._use_lines(in_force, self.options.typed_settings)
         if (by_key(now.settings), now.own) != (by_key(last.settings), last.own):
             self.notes.append(f"warning: the edits of {now.path} take effect after a stop and a start")
 
-    def _follow_settings(self, known: ClusterRecord, now: ConfRecord, last: ConfRecord | None) -> None:
-        refuse_other_layout(known.settings, self.options.settings)
-        earlier = [] if last is None else last.settings
-        typed = [each for each in self.options.settings if each not in now.settings]
+    def _follow_settings(self, known: ClusterRecord, now: ConfRecord) -> None:
+        self._is_cold = True
+        typed = self.options.typed_settings
+        settings = self._overrides.lasting(known.settings)
+        if self._overrides.kept is None and not by_key(settings).get("requirepass"):
+            # As at a start of 0.12, the file's password returns if a command has removed it.
+            settings = tuple(each for each in settings if key_of(each) != "requirepass")
+
+        last = self._recorded or replace(now, settings=[])
         edited = follow_edits(
-            known.settings,
-            earlier=earlier,
-            lines=now.settings,
-            typed=typed,
-            default_in=default_in,
-            stored=self._stored(known),
+            settings, last, now.settings, typed, default_in=default_in, stored=self._stored(known)
         )
+        self._use_lines(edited.applied, typed)
+        refuse_other_layout(known.settings, self.options.settings)
 
-        before = by_key(known.settings)
-        self.notes += (f"{now.path}: {each}" for each in describe_changes(before, by_key(edited.settings)))
+        changes = describe_changes(by_key(settings), by_key(edited.settings))
+        self.notes += (f"{now.path}: {each}" for each in changes)
         self.notes += edited.warnings(now.path)
-        if last is None and (others := unexplained(known.settings, self.options.settings)):
+        if keys := overriding_keys([*edited.settings, *typed], [*edited.recorded, *typed]):
             self.notes.append(
-                f"warning: kept from an earlier start, and not in {now.path}: {', '.join(others)}."
-                " Add a line to change one; deleting that line later removes it"
+                f"kept from an earlier --set, until you edit their lines in {now.path}: {', '.join(keys)}"
             )
-
-        self.known = replace(known, settings=edited.settings)
-        self._leave_out([each for each in now.settings if key_of(each) in edited.held])
         self._warn_of_hiding(known, edited.settings)
 
-        lines = [each for each in now.settings if key_of(each) not in edited.held]
-        lines += [each for each in earlier if key_of(each) in edited.held]
-        self.record = replace(now, settings=lines)
-        if last is not None:
-            keys = {*last.edited, *(key for key, _ in by_key(earlier).items() ^ by_key(lines).items())}
-            self.record = replace(self.record, rewritten=last.rewritten, edited=sorted(keys))
-            self.holds_clients = not keys.isdisjoint(last.rewritten)
+        self.known = replace(known, settings=edited.settings)
+        self.record = replace(now, settings=edited.recorded, rewritten={}, edited=[])
+        self._edited = {name for name, _ in canonical(typed).items() - canonical(settings).items()}
+        if self._recorded is not None:  # a file that is named for the first time has no edits
+            self._edited |= {*edited.keys, *last.edited}
+
+    def plan_reset(self, plan: ClusterPlan, edited_users: Collection[str]) -> list[Reset]:
+        """The companion of a cold start, if this is one. Raises as Reset."""
+        if not self._is_cold or self.record is None:
+            return []
+
+        reset = Reset(plan, self._overrides.kept, self.record.settings, {*self._edited, *edited_users})
+        self._overrides = Overrides(reset.kept)
+        self.notes += reset.warnings(self.record.path)
+        return [reset]
 
     def _warn_of_hiding(self, known: ClusterRecord, kept: Sequence[str]) -> None:
         after = by_key([*kept, *self.options.settings])
@@ -158,7 +187,7 @@ class FollowedConf(Companion):
             has_log=any((each / folder / f"{log}.manifest").is_file() for each in nodes),
             is_snapshot_current=has_snapshot and ends_with_snapshot and not known.started,
             skips_old_log=is_drop_in(known.settings),
-            follows_names=self._is_restart,
+            follows_names=self._is_cold,
             appendonly=decided_settings(plan).get("appendonly", ""),
         )
 
@@ -185,19 +214,17 @@ class FollowedConf(Companion):
                 f"warning: the port is {port}, not {named} of {now.path}: --router-port moves it"
             )
 
-    def _leave_out(self, settings: Sequence[str]) -> None:
-        others = tuple(each for each in self.options.settings if each not in settings)
-        self.options = replace(self.options, settings=others)
-
     def move_files(self, before: ClusterPlan, plan: ClusterPlan) -> None:
         """The router keeps its vote at a new port, and the nodes their data by a new name. Raises OSError."""
-        for old, new in _renamed_files(before, plan, follows_names=self._is_restart):
+        for old, new in _renamed_files(before, plan, follows_names=self._is_cold):
             if old.exists() and not new.exists():
                 old.rename(new)
                 self._moves.append((old, new))
 
     def save(self) -> None:
         """Call it after cluster.json is written. Raises OSError."""
+        if self.record is not None and self._overrides != Overrides():
+            write_overrides(self.options.directory, self._overrides)
         if self.known is None or self.record != self._recorded:
             write_conf_record(self.options.directory, self.record)
 
@@ -207,45 +234,8 @@ class FollowedConf(Companion):
             new.rename(old)
         self.tls.take_back()
         write_conf_record(self.options.directory, self._recorded)
-
-    # ---- against what the cluster has decided ------------------------------------------------------------
-
-    async def before_clients(self, cluster: Launched) -> None:
-        await self._compare(cluster)
-
-    async def before_ready(self, cluster: Launched) -> None:
-        if not self.holds_clients:
-            await self._compare(cluster)
-
-    async def _compare(self, cluster: Launched) -> None:
-        if not self._is_restart or self.record is None:
-            return
-
-        directory = cluster.plan.directory
-        node = cluster.plan.address_of(await answering_port(cluster.plan))
-        try:
-            if read_conf_record(directory) == self.record:  # else a client has just sent CONFIG REWRITE
-                await _hand_back_settings(cluster, node, self.record)
-
-            has_changes = self.record.rewritten or self.record.edited
-            if has_changes and read_conf_record(directory) == self.record:
-                write_conf_record(directory, replace(self.record, rewritten={}, edited=[]))
-        except (Failed, ConfigError, OSError) as error:
-            cluster.reporter.note(f"warning: the cluster may override lines of {self.record.path}: {error}")
-
-
-async def _hand_back_settings(cluster: Launched, node: Address, record: ConfRecord) -> None:
-    """What CONFIG REWRITE has written belongs to the file. `up` names the settings that hide a line."""
-    decided = await settings_at(node)
-    written = [name for name, _ in decided.items() & record.rewritten.items()]
-    if written:
-        await call_ok(node, "GRAPEVINE", "CONFIG", "RESET", *written, timeout_ms=DECIDE_MS)
-
-    for name in sorted(set(record.edited).intersection(decided).difference(written, by_key(record.settings))):
-        cluster.reporter.note(
-            f"warning: the cluster's setting of {name} outlasts its deleted line, until you run grapevine"
-            f" config reset {name}"
-        )
+        if self._overrides != self._overridden:
+            write_overrides(self.options.directory, self._overridden)
 
 
 def _renamed_files(

@@ -5,13 +5,18 @@ from random import Random
 import pytest
 
 from deploy.local.drop_in import PRESET, preset_beside
-from deploy.local.owner.edits import by_key, describe_changes, follow_edits, unexplained
+from deploy.local.owner.edits import by_key, describe_changes, follow_edits, overriding_keys
 from deploy.local.owner.hiding import Stored, hiding_warnings
 from node.acl.rules import Account, CommandCatalogue
+from router.conf_record import ConfRecord
 from tests.support.seeds import seeds
 
 LINES = (("save=", "save=1 1"), ("hz=5", "hz=7"), ("user=bob on", "user=bob off"), ("user=eve on",))
 GUARDS = ("requirepass=old", "aclfile=/users", "user=default on #00 +@all", "user=default off nopass")
+
+
+def recorded(lines, **marks):
+    return ConfRecord("/redis.conf", lines, {}, **marks)
 
 
 @pytest.mark.parametrize("seed", seeds(5))
@@ -19,28 +24,47 @@ def test_any_edits_end_where_a_first_start_would_begin(seed):
     rng, settings, earlier = Random(seed), (*preset_beside(()), "timeout=9"), []
     for _ in range(20):
         lines = [rng.choice(each) for each in LINES if rng.random() < 0.5]
-        settings = follow_edits(settings, earlier=earlier, lines=lines, typed=()).settings
+        settings = follow_edits(settings, recorded(earlier), lines).settings
         assert by_key(settings) == PRESET | {"timeout": "9"} | by_key(lines)
         earlier = lines
 
 
-def test_a_later_set_outlasts_the_deleted_line():
-    assert by_key(follow_edits(["hz=5", "hz=7"], earlier=["hz=5"], lines=[], typed=()).settings) == {
-        "hz": "7"
-    }
+@pytest.mark.parametrize(
+    ("earlier", "lines", "value"),
+    [
+        ([], [], "7"),
+        (["hz=5"], ["hz=5"], "7"),
+        (["hz=5"], ["hz=6"], "6"),
+        ([], ["hz=6"], "6"),
+        (["hz=5"], [], None),
+    ],
+)
+def test_a_set_holds_until_its_line_is_edited(earlier, lines, value):
+    assert by_key(follow_edits([*earlier, "hz=7"], recorded(earlier), lines).settings).get("hz") == value
+
+
+def test_a_rewritten_line_is_no_longer_overridden():
+    record = recorded(["hz=5"], rewritten={"hz": "5"})
+    assert follow_edits(["hz=7"], record, ["hz=5"]).settings == ("hz=5",)
+
+
+def test_a_held_edit_takes_effect_once_nothing_holds_it():
+    first = follow_edits(["requirepass=a"], recorded(["requirepass=a"]), [])
+    second = follow_edits(first.settings, recorded(first.recorded), ["user=default on >b"])
+    assert (first.settings, second.settings) == (("requirepass=a",), ("user=default on >b",))
 
 
 @pytest.mark.parametrize("guard", GUARDS)
 @pytest.mark.parametrize("lines", [[], ["requirepass="], ["user=default on nopass +@read"]])
 def test_an_edit_never_drops_a_password(guard, lines):
-    edited = follow_edits([guard], earlier=[guard], lines=lines, typed=())
+    edited = follow_edits([guard], recorded([guard]), lines)
     assert by_key([guard]).items() <= by_key(edited.settings).items()
     assert edited.held.keys() == by_key([guard]).keys()
 
 
 @pytest.mark.parametrize("guard", GUARDS)
 def test_another_password_may_replace_it_and_is_not_shown(guard):
-    edited = follow_edits([guard], earlier=[guard], lines=["requirepass=hush"], typed=())
+    edited = follow_edits([guard], recorded([guard]), ["requirepass=hush"])
     assert edited.settings == ("requirepass=hush",)
     assert "hush" not in str(list(describe_changes(by_key([guard]), by_key(edited.settings))))
 
@@ -49,12 +73,12 @@ def test_another_password_may_replace_it_and_is_not_shown(guard):
     "line", ["databases=32", "appendfilename=a.aof", "encryption-key-file=/key", "spread-databases=1"]
 )
 def test_what_finds_the_data_stays(line):
-    assert follow_edits([line], earlier=[line], lines=[], typed=()).settings == (line,)
+    assert follow_edits([line], recorded([line]), []).settings == (line,)
 
 
 def test_settings_of_unknown_origin_are_named():
     settings = (*preset_beside(()), "masterauth=x", "hz=5", "timeout=9", "user=bob on")
-    assert unexplained(settings, ["hz=5"]) == ["timeout", "user bob"]
+    assert overriding_keys(settings, ["hz=5"]) == ["timeout", "user bob"]
 
 
 @pytest.mark.parametrize("seed", seeds(3))
@@ -66,7 +90,7 @@ def test_rules_are_held_exactly_if_they_would_let_anybody_in(seed):
         files = {"old": "default on >a", "new": " ".join(["default", *rules])}
 
         for old, new in ((f"user={files['old']}", f"user={files['new']}"), ("aclfile=old", "aclfile=new")):
-            edited = follow_edits([old], earlier=[old], lines=[new], typed=(), default_in=files.get)
+            edited = follow_edits([old], recorded([old]), [new], default_in=files.get)
             assert bool(edited.held) == ({"on", "nopass"} <= set(described)), rules
 
 
@@ -93,7 +117,7 @@ FILES = {"has_snapshot": True, "has_log": True}
 )
 def test_an_edit_that_hides_keys_is_held_and_such_an_option_is_named(old, new, stored, hides):
     stored = Stored(**stored)
-    edited = follow_edits([old], earlier=[old], lines=[new], typed=(), stored=stored)
+    edited = follow_edits([old], recorded([old]), [new], stored=stored)
     assert edited.settings == (old if hides else new,)
-    assert not follow_edits([old], earlier=[old], lines=[], typed=[new], stored=stored).held
+    assert not follow_edits([old], recorded([old]), [], [new], stored=stored).held
     assert len(hiding_warnings(by_key([old]), by_key([new]), stored)) == hides

@@ -14,10 +14,12 @@ def test_the_line_in_force_is_no_edit_after_a_failed_start_with_another(tmp_path
     def start(settings, before, of_file):
         plan = ClusterPlan(1, 1, 7000, 6379, tmp_path, settings)
         edits = UserEdits(plan, before, of_file, ())
-        EditsAtStart(edits, plan, is_new=before is None)
-        return edits.names
+        EditsAtStart(edits, plan, is_new=before is None, warns=True)
+        return edits
 
     start(old, None, old)
-    assert start(new, old, new)  # it fails, so the old settings return
-    assert not start(old, old, ())
-    assert not start(old, old, old)
+    failed = start(new, old, new)
+    assert failed.names
+    failed.take_back()
+    assert not start(old, old, ()).names
+    assert not start(old, old, old).names
