@@ -100,6 +100,10 @@ def _is_for_redis(client: Client, values: dict[str, str]) -> bool:
 
 async def set_password(router: ProcessContext, password: str, *, is_alone: bool) -> None:
     """CONFIG SET requirepass. `is_alone`: the command has set nothing else. Raises CommandError."""
+    # As in Redis, the present value changes no user. Only a drop-in's router is sure to know that value.
+    if password == router.config.text(PASSWORD) and followed_conf(router.config):
+        return
+
     users = router.users.cluster
     assert users is not None
     try:
