@@ -570,8 +570,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if not topology.ranges_of(election.shard.id):
             return not (election.leads and self.misplaced_keys.slots())
 
-        primary = topology.members.get(election.shard.primary)
-        return election.state == ElectionState.FOLLOWING and self.copy.is_spare(primary)
+        if election.state != ElectionState.FOLLOWING:
+            return False
+        is_spare = self.copy.is_spare(topology.members.get(election.shard.primary))
+        return is_spare and not self._given_up_copy.holds_back(election.shard, self.files)
 
     def removed(self) -> None:
         if self.copy.is_loading:

@@ -50,7 +50,7 @@ async def test_the_copy_stays_until_its_file_is_written(nursery, tmp_path, monke
 
     def fail_twice(descriptor):
         if len(failures) < 2 and list(tmp_path.glob("*/given-up-*")):
-            failures.append(replica.engine.keyspace.size(0))
+            failures.append((replica.engine.keyspace.size(0), replica.cluster.shard_role.may_go()))
             raise OSError(errno.ENOSPC, "full")
         sync(descriptor)
 
@@ -68,5 +68,5 @@ async def test_the_copy_stays_until_its_file_is_written(nursery, tmp_path, monke
     await until(lambda: replica.replication.link_up and not replica.engine.keyspace.size(0))
     (kept,) = tmp_path.glob("*/given-up-*.rdb")
     assert b"precious" in kept.read_bytes()
-    assert failures == [1, 1]
+    assert failures == [(1, False)] * 2
     assert dict(replica.persistence.info_fields())["grapevine_given_up_copy"] == str(kept)
