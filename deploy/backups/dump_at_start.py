@@ -92,9 +92,10 @@ class DumpAtStart(Companion):
 
         self._stored = read_dump_record(plan.directory) if self._is_drop_in else None
         self._record = self._stored or DumpRecord(self._name)
-        self._had_dump = origin is Stage.CREATING or read_history(plan.directory).has_dump
+        history = DataHistory() if origin is Stage.CREATING else read_history(plan.directory)
+        self._had_dump = history.has_dump
         self._has_dump = self._had_dump if options.has_dump is None else options.has_dump
-        self._wants_path = False  # that of Redis, also while Redis still has it, or there is no dump
+        self._wants_path = history.keeps_path or self._record.keeps_path  # even if the dump is not there
         self._aside: SettingAside | None = None
         self._first_dump_due = trio.Event()
         self._first_dump_ended = trio.Event()
@@ -167,7 +168,7 @@ class DumpAtStart(Companion):
             redis_path = str(Path(redis.text("dir")).resolve() / self._name)
         before = last_place(self._options, self._stored, redis_path, self._name)
 
-        self._wants_path = self._is_path_wanted(before, redis_path, redis)
+        self._wants_path = self._is_path_wanted(redis_path, redis)
         keeps_path = self._wants_path and self._has_dump and not self._must_wait(before, redis_path, redis)
         record = replace(before, name=self._name, redis_path=redis_path, keeps_path=keeps_path, loading="")
         has_moved = record.path(self._directory) != before.path(self._directory)
@@ -186,12 +187,12 @@ class DumpAtStart(Companion):
         self._record = record
         return before
 
-    def _is_path_wanted(self, before: DumpRecord, redis_path: str, redis: Config | None) -> bool:
+    def _is_path_wanted(self, redis_path: str, redis: Config | None) -> bool:
         if (wish := self._options.keeps_dump_path) is not None:
             return wish
         if self._origin is Stage.CREATING:
             return is_path_wanted(redis_path, redis)
-        return before.keeps_path or read_history(self._directory).keeps_path
+        return self._wants_path
 
     def _must_wait(self, before: DumpRecord, redis_path: str, redis: Config | None) -> bool:
         """Whether a Redis still owns its path. A dump that is there, or is ordered there, does not wait."""
@@ -267,8 +268,7 @@ class DumpAtStart(Companion):
 
     def _history(self) -> DataHistory:
         history = read_history(self._directory) if self._origin is Stage.ADOPTING else self.data.history()
-        awaits_path = self._wants_path and not self._record.keeps_path
-        return replace(history, has_dump=self._has_dump, keeps_path=awaits_path)
+        return replace(history, has_dump=self._has_dump, keeps_path=self._wants_path)
 
     def _tidy(self) -> list[str]:
         """Removes surplus copies, and a dump that no longer changes: a job must not copy old data."""

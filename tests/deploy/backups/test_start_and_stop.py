@@ -3,7 +3,7 @@
 import errno
 import os
 import shutil
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,11 +11,12 @@ from unittest.mock import Mock
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from client.errors import Failed
 from client.ports import free_port
 from deploy.backups.dump_at_start import DumpAtStart
-from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble
+from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dump
 from deploy.backups.start_data import for_new_drop_in
 from deploy.local.drop_in import preset_beside
 from deploy.local.life import Stage
@@ -27,6 +28,7 @@ from node.config.config import Config
 from node.snapshots.disk import Files
 from router.dump import room
 from router.dump.history import read_history, write_history
+from router.dump.locks import LOCK_FILE, DumpLocks, Lock
 from router.dump.record import read_dump_record, stamp_of
 from tests.support.dump_files import NAME, DropInFiles, fetched_rdb, node_rdb, rdb
 from tests.support.in_process import start_node
@@ -61,7 +63,9 @@ class Launcher(DropInFiles):
 
     def stop(self, *shutdown, saves=True, failure=""):
         cluster = self.cluster(failure)
-        trio.run(DumpAtStop().after_nodes_end, cluster, SimpleNamespace(shutdown=shutdown, saves=saves))
+        trio.run(
+            DumpAtStop().after_nodes_end, cluster, SimpleNamespace(shutdown=shutdown or None, saves=saves)
+        )
         self.said = "\n".join(each.args[0] for each in cluster.reporter.note.call_args_list)
 
     def start(self, origin=Stage.STARTING, router_port=0, lines=None, **options):
@@ -130,6 +134,7 @@ def test_a_stop_writes_the_dump_and_the_next_start_changes_nothing(drop_in):
     drop_in.stop()
     days = dict.fromkeys([NAME, *NODE_FILES], "tuesday")
     assert drop_in.days() == days
+    assert f"also in {drop_in.dump}" in drop_in.said
     assert drop_in.record.stopped_files == drop_in.record.node_files != {}
 
     drop_in.change_record(trouble="full", failures=2, saves=3)
@@ -173,10 +178,57 @@ def test_a_file_that_the_last_save_has_overtaken_is_not_loaded_even_if_the_dump_
     with pytest.raises(Failed, match="cannot write"):
         drop_in.stop()
     assert "cannot write" in dump_trouble(drop_in.directory)
+    assert (drop_in.record.failures, drop_in.record.stopped_files["node-7000"]) == (
+        1,
+        stamp_of(drop_in.snapshot()),
+    )
 
     assert drop_in.loads() == ""
     assert drop_in.days() == dict.fromkeys(NODE_FILES, "tuesday") | {f"{NAME}.set-aside": "backup"}
     assert drop_in.record.is_outdated
+
+
+def test_the_save_of_one_shard_overtakes_it_too(drop_in):
+    drop_in.put(drop_in.dump, rdb("backup"))
+    drop_in.save("friday", 5, port=7002, shard="b")
+    drop_in.stop(failure="a node was killed")
+    assert "is outdated" in drop_in.said
+    assert read_history(drop_in.directory).passed == stamp_of(drop_in.dump).digest
+    assert set(drop_in.record.stopped_files) == {"node-7000", "node-7001", "node-7002"}
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_nodes_that_have_ended_need_no_room(drop_in, monkeypatch, has_room):
+    drop_in.dump.unlink()
+    drop_in.run_until("tuesday", 20)
+    monkeypatch.setattr(room, "free_bytes_at", lambda _: drop_in.snapshot().stat().st_size * has_room)
+    drop_in.stop()
+    assert drop_in.dump.exists() == ("also in" in drop_in.said) == has_room
+    assert ("no room" in drop_in.said) != has_room
+
+
+async def test_a_stop_waits_for_the_dump_that_a_router_is_writing(drop_in):
+    assert not is_writing_dump(drop_in.directory)
+    assert not (drop_in.directory / LOCK_FILE).exists()
+    last_save = SimpleNamespace(shutdown=None, saves=True)
+    async with trio.open_nursery() as nursery:
+        with ExitStack() as stack:
+            assert DumpLocks(drop_in.directory).try_take(Lock.WRITING, stack)
+            nursery.start_soon(DumpAtStop().after_nodes_end, drop_in.cluster(), last_save)
+            await wait_all_tasks_blocked()
+            assert is_writing_dump(drop_in.directory)
+            assert DumpLocks(drop_in.directory).is_held(Lock.CANCELLING)
+            drop_in.change_record(saves=7)
+    assert (drop_in.record.saves, is_writing_dump(drop_in.directory)) == (7, False)
+
+
+@pytest.mark.parametrize(
+    ("failures", "has_dump", "is_reported"), [(1, False, True), (0, True, True), (0, False, False)]
+)
+def test_a_dump_that_has_given_way_is_no_failure_of_the_stop(drop_in, failures, has_dump, is_reported):
+    drop_in.change_record(trouble="full", failures=failures, own=drop_in.record.own * has_dump)
+    assert bool(dump_trouble(drop_in.directory)) == is_reported
+    assert dump_trouble(drop_in.home) == ""
 
 
 # ---- which data a start loads
@@ -409,7 +461,7 @@ def test_where_a_new_drop_in_keeps_its_dump(
     start = new.start(Stage.CREATING, lines=lines, keeps_dump_path=wish)
     assert (new.record.keeps_path, new.record.original) == (keeps_path, stamp_of(new.dump))
     assert (start.data.choice.load is not None) == has_file
-    assert not read_history(new.directory).keeps_path
+    assert read_history(new.directory).keeps_path == keeps_path
 
 
 def test_a_dump_of_redis_that_we_cannot_keep_current_demands_a_choice(new, monkeypatch):
@@ -426,7 +478,7 @@ async def test_a_server_at_the_port_of_redis_keeps_its_file(new, nursery, settin
     _, address = await start_node(nursery, new.home, f"dir={new.home}", *settings)
     new.port = address.port
     await trio.to_thread.run_sync(new.start, Stage.CREATING, free_port())
-    assert new.record.keeps_path == keeps_path != read_history(new.directory).keeps_path
+    assert (new.record.keeps_path, read_history(new.directory).keeps_path) == (keeps_path, True)
 
 
 def test_a_dump_that_waits_moves_when_the_drop_in_has_the_port_of_redis(tmp_path):
@@ -458,6 +510,13 @@ def test_without_a_dump_only_our_own_is_deleted(drop_in, is_ours):
 
     drop_in.start(has_dump=True)
     assert (drop_in.record.keeps_path, drop_in.record.loading) == (True, "")
+
+
+def test_the_dump_keeps_its_place_if_its_record_is_lost(drop_in):
+    drop_in.start()
+    (drop_in.directory / "redis-dump.json").unlink()
+    assert drop_in.loads() == ""
+    assert drop_in.record.keeps_path
 
 
 def test_a_dump_that_leaves_the_path_of_redis_stays_there_for_the_way_back(drop_in):
