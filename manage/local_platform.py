@@ -22,10 +22,11 @@ from client.topology import Address
 from deploy.local.access.password import own_config
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.encryption_key import make_encryption_key
-from deploy.local.plan import MEMCACHED, ClusterPlan, last_settings
+from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.processes import identify, send_signal
 from deploy.local.record import RecordError, read_record
 from deploy.local.report import TARGET_MARK
+from deploy.local.shared_settings import by_key
 from deploy.local.spawn import grapevine_argv
 from deploy.operations.shutdown import down
 from manage.certificate_authority import share_ca
@@ -154,7 +155,7 @@ class LocalPlatform:
         replace_file(own_config(plan.directory), text.encode())
         await self.renew_token_keys(plan, config)
         record = read_record(plan.directory) if plan.engine == MEMCACHED else None
-        if record and last_settings(record.settings).get("maxmemory") != config.parameters["maxmemory"]:
+        if record and by_key(record.settings).get("maxmemory") != config.parameters["maxmemory"]:
             await self.relaunch(plan)  # it would restart a node with the limit from its command line
 
     def token_file(self, plan: ClusterPlan) -> str:

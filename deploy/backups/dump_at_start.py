@@ -36,8 +36,8 @@ from deploy.backups.restore import replace_all
 from deploy.backups.setting_aside import SettingAside
 from deploy.backups.start_data import StartData, for_other_cluster, for_stopped_drop_in
 from deploy.local.companion import Companion
-from deploy.local.drop_in import is_drop_in
 from deploy.local.life import Stage
+from deploy.local.shared_settings import is_drop_in
 from node.config.config import Config
 from router.dump.history import DataHistory, read_history, write_history
 from router.dump.kept_copies import kept_copies

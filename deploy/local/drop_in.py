@@ -11,7 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from deploy.local.plan import MEMCACHED, PROXY_PORT, PlanError, last_settings
+from deploy.local.plan import MEMCACHED, PROXY_PORT, ClusterKind, PlanError
+from deploy.local.shared_settings import OF_DROP_IN, by_key, is_drop_in
 from deploy.local.wanted_cluster import NO_ROUTER, UpOptions
 from node.config.redis_defaults import DEFAULTS
 
@@ -20,8 +21,7 @@ if TYPE_CHECKING:
     from node.config.config import Config
 
 PRESET: Final = {
-    "router-mode": "proxy",
-    "router-hide-cluster": "yes",
+    **OF_DROP_IN,
     PROXY_PORT: "0",
     "spread-databases": "none",
     "save": DEFAULTS["redis"]["save"],
@@ -35,17 +35,11 @@ def preset_beside(settings: Sequence[str]) -> tuple[str, ...]:
     Raises:
         PlanError: they turn off what makes a drop-in.
     """
-    given = last_settings(settings)
+    given = by_key(settings)
     preset = tuple(f"{name}={value}" for name, value in PRESET.items() if name not in given)
     if not is_drop_in([*preset, *settings]):
         raise PlanError("--drop-in sets router-mode and router-hide-cluster: leave them out")
     return preset
-
-
-def is_drop_in(settings: Sequence[str]) -> bool:
-    """Whether a router with these settings looks like a stand-alone server."""
-    given = last_settings(settings)
-    return all(given.get(name, "").lower() == PRESET[name] for name in ("router-mode", "router-hide-cluster"))
 
 
 def require_drop_in(settings: Sequence[str], directory: Path) -> None:
@@ -71,7 +65,7 @@ def with_preset(options: UpOptions, known: ClusterRecord | None) -> UpOptions:
             return _for_new_cluster(_with_sentinel_port(options))
         require_drop_in(known.settings, options.directory)
 
-    if known is None or not is_drop_in(known.settings):
+    if known is None or known.kind is not ClusterKind.DROP_IN:
         return options
     if known.endpoints is None:
         options = _with_sentinel_port(options)
@@ -85,7 +79,7 @@ def _with_sentinel_port(options: UpOptions) -> UpOptions:
 
 
 def _for_new_cluster(options: UpOptions) -> UpOptions:
-    if options.memcached_port and "spread-databases" not in last_settings(options.settings):
+    if options.memcached_port and "spread-databases" not in by_key(options.settings):
         raise PlanError("--memcached-port: its clients need database 0 spread; add --set spread-databases=0")
 
     return replace(

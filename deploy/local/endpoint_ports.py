@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from client.ports import LOCAL_HOST, can_bind
 from client.topology import EndpointPorts
-from deploy.local.plan import ENDPOINT_PARAMETERS, PORT_MAX, PlanError, last_settings
+from deploy.local.plan import ENDPOINT_PARAMETERS, PORT_MAX, PlanError
+from deploy.local.shared_settings import by_key
 
 if TYPE_CHECKING:
     from deploy.local.record import ClusterRecord
@@ -53,7 +54,7 @@ def choose_endpoints(asked: EndpointPorts, known: EndpointPorts, record: Cluster
 
 def _ports_in_settings(asked: EndpointPorts, record: ClusterRecord) -> list[int | None]:
     """The port that --set gives each endpoint, or None. At the router, --set overrides all else."""
-    settings = last_settings(record.settings)
+    settings = by_key(record.settings)
     ports: list[int | None] = []
     for name, option in zip(ENDPOINT_PARAMETERS, asked.ports(), strict=True):
         value = settings.get(name)

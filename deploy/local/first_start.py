@@ -13,8 +13,9 @@ from deploy.local.adoption import find_running
 from deploy.local.life import Stage, find_origin
 from deploy.local.member_states import state_shows
 from deploy.local.node_directory import has_data
-from deploy.local.plan import ClusterPlan, last_settings
+from deploy.local.plan import ClusterPlan
 from deploy.local.record import ClusterRecord
+from deploy.local.shared_settings import by_key
 from gossip.state import STATE_FILE
 from node.config.config_file import replace_file
 
@@ -28,7 +29,7 @@ def origin_of(directory: Path, record: ClusterRecord | None) -> Stage:
         return Stage.CREATING
 
     plan = record.plan(directory)
-    settings = last_settings(record.settings)
+    settings = by_key(record.settings)
     is_anew = (directory / ANEW_FILE).exists()
     return find_origin(
         is_running=bool(find_running(plan, record)),

@@ -23,7 +23,7 @@ from typing import Final
 
 from client.inspection.member_health import is_left_out
 from client.inspection.node_view import NodeView
-from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
+from deploy.local.plan import ClusterKind, ClusterPlan, ProcessPlan
 from gossip.slots import SLOT_COUNT
 
 # A command is not resent before its effect can be visible. A vote takes tens of milliseconds.
@@ -82,7 +82,7 @@ class Formation:
         silent = [each.name for each in plan.processes() if each.port not in views]
         if silent:
             return FormationStep((), f"{_some(silent)} to answer")
-        if plan.engine == MEMCACHED:  # memcached nodes are independent
+        if plan.kind is ClusterKind.MEMCACHED:  # memcached nodes are independent
             return FormationStep((), "")
 
         if not self._assign and not all(views[each.port].removed for each in plan.nodes()):

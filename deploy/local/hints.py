@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING
 
 from client.ports import LOCAL_HOST
 from deploy.local.access.client_options import ClientOptions
-from deploy.local.access.password import password_file, shared_config
+from deploy.local.access.password import password_file
 from deploy.local.access.tls_files import read_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server
-from deploy.local.drop_in import is_drop_in
 from deploy.local.memcached import memcached_hints, pymemcache
-from deploy.local.plan import MEMCACHED, ClusterPlan, at_host, endpoint_hints, last_settings, sentinel_hint
+from deploy.local.plan import ClusterKind, ClusterPlan, at_host, endpoint_hints, sentinel_hint
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -26,7 +25,7 @@ def hints_of(plan: ClusterPlan, needs: ClientOptions) -> tuple[str, ...]:
 
 
 def _examples(plan: ClusterPlan, needs: ClientOptions) -> tuple[str, ...]:
-    if plan.engine == MEMCACHED:
+    if plan.kind is ClusterKind.MEMCACHED:
         return memcached_hints(plan)
     if plan.endpoints is not None and plan.plain:
         return endpoint_hints(
@@ -38,7 +37,7 @@ def _examples(plan: ClusterPlan, needs: ClientOptions) -> tuple[str, ...]:
 
 
 def _with_owners_tls(plan: ClusterPlan, needs: ClientOptions, plain_port: int) -> Iterator[str]:
-    config = shared_config(plan.directory, plan.settings)
+    config = plan.config()
     if ca := ca_of_server(config):
         yield f"TLS      export SSL_CERT_FILE={shlex.quote(ca)}"
     yield from _of_cluster(plan, needs._replace(certificate=config.text("tls-auth-clients") == "yes"))
@@ -52,8 +51,8 @@ def _with_owners_tls(plan: ClusterPlan, needs: ClientOptions, plain_port: int) -
 
 
 def _of_sentinel_port(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
-    settings = last_settings(plan.settings)
-    if is_drop_in(plan.settings) and (port := int(settings.get("sentinel-port", 0))):
+    settings = plan.values
+    if plan.kind is ClusterKind.DROP_IN and (port := int(settings.get("sentinel-port", 0))):
         yield sentinel_hint(
             plan.router_address(port), needs, settings.get("sentinel-master-name", "mymaster")
         )

@@ -14,9 +14,8 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.save_request import save_now
 from client.settings import settings_at
-from deploy.local.access.password import shared_config
 from deploy.local.own_members import own_views
-from deploy.local.plan import MEMCACHED, ClusterPlan, ProcessPlan
+from deploy.local.plan import ClusterKind, ClusterPlan, ProcessPlan
 from deploy.operations.rolling import parameters
 from deploy.operations.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_stop
 from node.config.config import ConfigError
@@ -69,7 +68,9 @@ class LastSave:
         if starts_from_log and "save" not in (shutdown or ()):
             dumps = {}
 
-        configured = plan.engine != MEMCACHED and (then is None or saves_at_stop(then, shutdown))
+        configured = plan.kind is not ClusterKind.MEMCACHED and (
+            then is None or saves_at_stop(then, shutdown)
+        )
         keeps = dict.fromkeys(nodes, configured)
 
         async def ask_one(view: NodeView) -> None:
@@ -141,7 +142,7 @@ class LastSave:
 
     async def unsaved(self, process: ProcessPlan) -> Unsaved | None:
         """See `find_unsaved`."""
-        if process.kind == "router" or self.plan.engine == MEMCACHED:
+        if process.kind == "router" or self.plan.kind is ClusterKind.MEMCACHED:
             return None
         address = self.plan.address_of(process.port)
         is_orphan = process.port in self._orphans
@@ -164,7 +165,7 @@ class LastSave:
 
     def outlook(self) -> str:
         """What becomes of the data if every last save succeeds."""
-        if self.plan.engine == MEMCACHED:
+        if self.plan.kind is ClusterKind.MEMCACHED:
             return "the nodes start empty next time"
         if self._in_memory and "nosave" in (self.shutdown or ()):
             return "the changes since the last snapshot are discarded"
@@ -208,6 +209,6 @@ def _written_ns(path: Path) -> int | None:
 def _next_parameters(plan: ClusterPlan) -> dict[str, str] | None:
     """The parameters with which the nodes start next time; None if they cannot be read."""
     try:
-        return dict(shared_config(plan.directory, plan.settings).shown())
+        return dict(plan.config().shown())
     except ConfigError:
         return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -76,10 +76,14 @@ class Launched:
 
     # ---- the record --------------------------------------------------------------------------------------
 
+    def change(self, **fields: Any) -> None:
+        """Changes fields that the plan and the record share. They apply from each process's next start."""
+        self.plan = replace(self.plan, **fields)
+        self.set_record(replace(self.record, **fields))
+
     def set_settings(self, settings: tuple[str, ...]) -> None:
-        """They apply from each process's next start. A client is told so, and the record does not wait."""
-        self.plan = replace(self.plan, settings=settings)
-        self.set_record(replace(self.record, settings=settings))
+        """A client is told of this change, so the record does not wait."""
+        self.change(settings=settings)
         with suppress(OSError):  # `keep_record` reports that, and tries again
             write_record(self.plan.directory, self.record)
 

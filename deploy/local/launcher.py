@@ -1,10 +1,9 @@
 """Runs a local cluster from its start to its end. life.py has the stages. The tasks:
 
     run                   startup.py, and at the end orderly_stop.py, until a stop is not called off
-    +- signals            SIGINT, SIGTERM: stop; a second SIGINT: kill. SIGHUP: keep running
-    +- requests           SHUTDOWN and CONFIG REWRITE at a drop-in's port (owner_requests.py)
+    +- signals            SIGINT, SIGTERM: stop; a second SIGINT: kill. Others: keep running
+    +- requests           the orders of commands, and of a drop-in's clients (owner_requests.py)
     +- record             keeps DIR/cluster.json current (launched.py)
-    +- resize             starts and stops nodes and routers for grapevine scale (resizing.py)
     +- logs, disk         rotate the logs, report a full disk, notice that the directory is gone (upkeep.py)
     +- companions         (companion.py)
     +- ports (per router) holds its listeners while it restarts (kept_ports.py)
@@ -17,7 +16,6 @@ disk, and a new launcher adopts the processes of a dead one.
 import signal
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import count
 from typing import Final
 
 import trio
@@ -32,15 +30,16 @@ from deploy.local.life import LifeEvent, Stage, next_stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.orderly_stop import OrderlyStop
 from deploy.local.owner_requests import OwnerRequests
+from deploy.local.plan import ClusterKind
 from deploy.local.processes import is_alive
 from deploy.local.ready_report import report_missing_copies
-from deploy.local.refused_stop import describe_refusal, mark_attempt, present_attempt
-from deploy.local.resizing import RESIZE, Resizing
+from deploy.local.refused_stop import describe_refusal
+from deploy.local.resizing import Resizing
 from deploy.local.seed import choose_seed
 from deploy.local.startup import Confirm, Startup
 from deploy.local.upkeep import keep_logs_short, watch_disk
 
-ENABLE_CLUSTER: Final = signal.SIGUSR1  # from deploy/operations/cluster_mode.py
+_IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)  # by default, each would end the launcher
 
 
 class StartFailed(Exception):
@@ -72,7 +71,6 @@ class Launcher:
         self._log_bytes_max = log_bytes_max
         self._companions = companions
         self._startup = Startup(cluster, spawner, companions, restored, confirm)
-        self._resizing = Resizing(cluster, spawner)
         self._requests = OwnerRequests(cluster)
         self._trouble = ""  # the message of an end that was not in order
 
@@ -137,11 +135,10 @@ class Launcher:
         if self._spawner.fork_server is not None:
             nursery.start_soon(self._spawner.fork_server.run)
 
-        nursery.start_soon(self._requests.run)
+        nursery.start_soon(self._requests.run, Resizing(cluster, self._spawner, nursery), nursery)
         nursery.start_soon(cluster.keep_record)
         nursery.start_soon(keep_logs_short, cluster, self._log_bytes_max)
         nursery.start_soon(self._end_without_directory, nursery.cancel_scope)
-        nursery.start_soon(self._resizing.run, nursery)
         for companion in self._companions:
             nursery.start_soon(companion.run, cluster)
 
@@ -153,26 +150,24 @@ class Launcher:
     async def _serve(self, nursery: trio.Nursery) -> None:
         """Returns when the cluster has stopped. Any stop can be called off, if there are clients to serve."""
         cluster = self.cluster
-        directory = cluster.plan.directory
-        unsupervised: list[Child] = []
-        for attempt in count(1):
-            with mark_attempt(directory, attempt):
-                for child in unsupervised:
-                    await self._supervise_again(child, nursery)
-                await cluster.run_until(lambda stage: stage.is_ending, self._startup.resume)
-                await cluster.wait_for(lambda stage: stage.is_ending)
-                if cluster.failure or not self._startup.has_admitted_clients:
-                    break
-                # On a file system without these locks, `down --force` could not prevent a refusal.
-                stop = await self._stop(may_refuse=present_attempt(directory) == attempt)
+        while True:
+            await cluster.run_until(lambda stage: stage.is_ending, self._startup.resume)
+            await cluster.wait_for(lambda stage: stage.is_ending)
+            stop = await self._stop()
             if not stop.refused_by:
                 return
 
-            cluster.reporter.note(f"the stop is called off: {describe_refusal(directory, stop.refused_by)}")
+            refusal = describe_refusal(cluster.plan.directory, stop.refused_by)
+            cluster.reporter.note(f"the stop is called off: {refusal}")
             cluster.handle(LifeEvent.REFUSED)
-            unsupervised = [each for each in cluster.children if self._has_stop_ended(each, stop)]
+            for child in [each for each in cluster.children if self._has_stop_ended(each, stop)]:
+                await self._supervise_again(child, nursery)
 
-        await self._stop(may_refuse=False)
+    def _may_refuse(self) -> bool:
+        has_clients = self._startup.has_admitted_clients and not self.cluster.failure
+        return (
+            has_clients and self.cluster.plan.kind is not ClusterKind.MEMCACHED and not self._requests.forcing
+        )
 
     def _has_stop_ended(self, child: Child, stop: OrderlyStop) -> bool:
         """A process may have got its own SIGTERM. One that a scaling removes is left to that."""
@@ -196,7 +191,7 @@ class Launcher:
         nursery.start_soon(child.keep)
         child.start()
 
-    async def _stop(self, *, may_refuse: bool) -> OrderlyStop:
+    async def _stop(self) -> OrderlyStop:
         cluster = self.cluster
         began_s = trio.current_time()
         companions = self._companions if self._startup.has_admitted_clients else ()
@@ -204,7 +199,7 @@ class Launcher:
             cluster,
             companions,
             self._requests.shutdown,
-            may_refuse=may_refuse,
+            may_refuse=self._may_refuse,
             discards=self._startup.is_restoring,
         )
         await stop.run()
@@ -265,22 +260,17 @@ class Launcher:
 
     async def _signals(self, task_status: trio.TaskStatus[None]) -> None:
         cluster = self.cluster
-        numbers = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, ENABLE_CLUSTER, RESIZE)
-        with trio.open_signal_receiver(*numbers) as arriving:
+        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *_IGNORED) as arriving:
             task_status.started()
             async for number in arriving:
                 if number == signal.SIGTERM:
                     cluster.handle(LifeEvent.STOP)
                 elif number == signal.SIGINT:
                     self._interrupt()
-                elif number == RESIZE:
-                    self._resizing.request()
-                elif number == ENABLE_CLUSTER:  # applies to each node from its next start on
-                    cluster.plan = replace(cluster.plan, plain=False)
-                    cluster.set_record(replace(cluster.record, plain=False))
                 else:
                     down = f"grapevine down --dir {cluster.plan.directory}"
-                    cluster.reporter.note(f"SIGHUP: the cluster keeps running; {down} stops it")
+                    name = signal.Signals(number).name
+                    cluster.reporter.note(f"{name}: the cluster keeps running; {down} stops it")
 
     def _interrupt(self) -> None:
         cluster = self.cluster

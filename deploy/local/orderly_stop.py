@@ -26,8 +26,7 @@ from client.resp import ErrorReply
 from deploy.local.child import EXIT_S, Child
 from deploy.local.last_save import LastSave
 from deploy.local.life import Stage
-from deploy.local.plan import MEMCACHED
-from deploy.local.refused_stop import NOT_SAVED, find_unable_primary, is_forced
+from deploy.local.refused_stop import NOT_SAVED, find_unable_primary
 from deploy.local.supervision import TERMINATE_MS
 from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
 from node.lifecycle.stop_mark import mark_stopping
@@ -47,7 +46,7 @@ class OrderlyStop:
 
     Args:
         shutdown: the client's request, if one has caused the stop.
-        may_refuse: the caller can serve on. Otherwise the stop waits for a primary that cannot save.
+        may_refuse: whether the caller would serve on. Otherwise it waits for a primary that cannot save.
         discards: the nodes have nothing but a copy of a backup, so they need not save.
     Attributes:
         troubles: the failures of the companions.
@@ -61,7 +60,7 @@ class OrderlyStop:
         companions: Sequence[Companion] = (),
         shutdown: Shutdown | None = None,
         *,
-        may_refuse: bool = False,
+        may_refuse: Callable[[], bool] = lambda: False,
         discards: bool = False,
     ) -> None:
         self.last_save = LastSave(cluster.plan)
@@ -73,7 +72,7 @@ class OrderlyStop:
         self._shutdown = shutdown
         self._options = None if shutdown is None else shutdown.options
         self._discards = discards
-        self._may_refuse = may_refuse and cluster.plan.engine != MEMCACHED
+        self._may_refuse = may_refuse
         self._steps = trio.CancelScope()
 
     async def run(self) -> None:
@@ -104,11 +103,11 @@ class OrderlyStop:
                 await self._end("router", cluster.children_of("router"))
 
     async def _check_primaries(self) -> None:
-        if self._may_refuse and (name := await find_unable_primary(self._cluster.plan, self._options)):
+        if self._may_refuse() and (name := await find_unable_primary(self._cluster.plan, self._options)):
             self._refuse(name)
 
     def _refuse(self, name: str) -> None:
-        if self._may_refuse and not is_forced(self._cluster.plan.directory):
+        if self._may_refuse():
             self.refused_by = name
             self._steps.cancel(f"{name} cannot save")
 

@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Container
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, claim_port, is_free
+from client.ports import BUS_OFFSET, LOCAL_HOST, claim_port, is_free
 from deploy.local.plan import (
-    MEMCACHED,
     OWN_PORTS_OFFSET,
     PORT_MAX,
+    ClusterPlan,
     PlanError,
     check_router_count,
-    last_settings,
-    proxy_port_in,
 )
-from deploy.local.ports import PortTaken, has_running_router
-from deploy.local.proxy_port import collides
+from deploy.local.ports import PortTaken, has_running_router, ports_of
 
 if TYPE_CHECKING:
     from deploy.local.record import ClusterRecord
@@ -38,7 +34,7 @@ def candidate_ports(router_port: int) -> range:
     return range(first, min(first + PORTS_TRIED, PORT_MAX - BUS_OFFSET + 1))
 
 
-def own_ports_for(record: ClusterRecord, count: int) -> tuple[int, ...]:
+def own_ports_for(plan: ClusterPlan, count: int) -> tuple[int, ...]:
     """The own ports of this many routers. The oldest routers stay.
 
     Raises:
@@ -46,58 +42,40 @@ def own_ports_for(record: ClusterRecord, count: int) -> tuple[int, ...]:
         PortTaken: too few ports are free.
     """
     check_router_count(count)
-    if record.engine == MEMCACHED or record.routers > 1:
+    if plan.kind.is_memcached:
         raise PlanError(f"--routers {count}: with --engine memcached, up --threads gives a cache more cores")
-    if not record.router_port:
+    if not plan.router_port:
         raise PlanError(f"--routers {count}: the cluster has no router; start it with up --router-port")
 
-    ports = list(record.own_ports[:count])
+    ports = plan.own_ports[:count]
     while len(ports) < count:
-        _check_http_port(record, len(ports))
-        ports.append(_next_port(replace(record, own_ports=tuple(ports))))
-    return tuple(ports)
+        ports += (_next_port(replace(plan, own_ports=ports)),)
+    return ports
 
 
-def _check_http_port(record: ClusterRecord, index: int) -> None:
-    """Raises PortTaken if this new router could not start. It would fail each later `up` too."""
-    first = last_settings(record.settings).get("http-port", "")
-    has_pages = first.isdecimal() and int(first) > 0
-    if not (index and has_pages):
-        return
-
-    port = int(first) - index
-    host = record.host or LOCAL_HOST
-    is_usable = port >= 1 and not collides(port, record) and can_bind(port, socket.SOCK_STREAM, host)
-    if not is_usable:
-        raise PortTaken(
-            f"further routers count their http-port down from {first}, and port {port} is taken: free it, or"
-            " set another http-port"
-        )
-
-
-def _next_port(record: ClusterRecord) -> int:
+def _next_port(plan: ClusterPlan) -> int:
     """Claims the port, so that no cluster that starts at the same time chooses it too."""
-    tried = candidate_ports(record.router_port)
+    tried = candidate_ports(plan.router_port)
+    taken = ports_of(plan)
     for port in tried:
-        if _suits(port, record) and (record.host or claim_port(port)):
+        if _suits(port, plan, taken) and (plan.host or claim_port(port)):
             return port
     raise PortTaken(f"too few ports from {tried.start} on are free for the routers")
 
 
-def _suits(port: int, record: ClusterRecord) -> bool:
-    for_clients = {proxy_port_in(record.settings), *(record.endpoints.ports() if record.endpoints else ())}
-    if any(collides(each, record) or each in for_clients for each in (port, port + BUS_OFFSET)):
-        return False
-    return is_free(port, record.host or LOCAL_HOST)
+def _suits(port: int, plan: ClusterPlan, taken: set[int]) -> bool:
+    is_unused = taken.isdisjoint((port, port + BUS_OFFSET)) and port not in plan.node_ports
+    return is_unused and is_free(port, plan.host or LOCAL_HOST)
 
 
-def with_free_own_ports(record: ClusterRecord) -> ClusterRecord:
+def with_free_own_ports(record: ClusterRecord, directory: Path) -> ClusterRecord:
     """Replaces the own ports that were taken while the routers were stopped. Raises PortTaken."""
+    plan = replace(record, own_ports=()).plan(directory)
+    taken = ports_of(plan)
     ports = list(record.own_ports)
-    others = replace(record, own_ports=())
     for index, port in enumerate(record.own_ports):
-        if not _suits(port, others):
-            ports[index] = _next_port(replace(record, own_ports=tuple(ports)))
+        if not _suits(port, plan, taken):
+            ports[index] = _next_port(replace(plan, own_ports=tuple(ports)))
     return replace(record, own_ports=tuple(ports))
 
 
@@ -122,4 +100,4 @@ def with_routers(
             f"--routers {asked}: the cluster in {directory} has {known}; leave the option out, and then run"
             f" grapevine scale --routers {asked} --dir {directory}"
         )
-    return replace(record, own_ports=own_ports_for(record, asked))
+    return replace(record, own_ports=own_ports_for(record.plan(directory), asked))

@@ -1,4 +1,14 @@
-"""Serves the commands at a drop-in's port that concern the whole server. The router checks their permissions.
+"""The launcher's door: it serves the orders of commands (orders.py), and what a drop-in's clients ask of the
+whole server. The router checks the clients' permissions.
+
+    command -- reshape WANTED ---------> launcher    scale and restart; cluster.json shows when it is done
+            -- enable-cluster --------->
+            -- write NAME=VALUE ... --->             grapevine config
+            <- an error, or nothing ----
+
+    command -- stop force|gently ------> launcher    `force` holds while the link is open
+            <- nothing -----------------
+            <- an error ----------------             only if the stop is called off
 
     router --- rewrite ----------------> launcher    CONFIG REWRITE
            --- keep NAME=VALUE ... ---->             CONFIG SET of a password or a file for TLS
@@ -27,11 +37,12 @@ from deploy.local.access.member_login import has_own_login
 from deploy.local.access.user_edits import record_password
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
-from deploy.local.life import LifeEvent
-from deploy.local.orders import UNKNOWN_ORDER
+from deploy.local.life import LifeEvent, Stage
+from deploy.local.orders import UNKNOWN_ORDER, WantedNodes
 from deploy.local.owner.overrides import mark_temporary
 from deploy.local.owner.rewrite import rewrite_conf, write_settings
 from deploy.local.refused_stop import NOT_SAVED, describe_refusal, find_unable_primary
+from deploy.local.resizing import Resizing
 from deploy.local.shared_settings import by_key, key_of
 from deploy.operations.stopping import busy_error, refuses_login
 from node.acl.users import DEFAULT
@@ -72,44 +83,81 @@ class OwnerRequests:
     """
     Attributes:
         shutdown: the request that stops the cluster, while there is one.
+        forcing: the links of `grapevine down --force`. While there is one, no stop is called off.
     """
 
     def __init__(self, cluster: Launched) -> None:
         self.shutdown: Shutdown | None = None
+        self.forcing: set[LauncherLink] = set()
         self._cluster = cluster
+        self._turn = trio.Lock()  # for the routers' requests
 
-    async def run(self) -> None:
-        """Serves one request at a time, until it is cancelled."""
+    async def run(self, resizing: Resizing, nursery: trio.Nursery) -> None:
+        """Serves each request in a task of `nursery`, until it is cancelled."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK) as door:
             try:
                 door.bind(launcher_address(self._cluster.plan.directory))
                 door.listen()
                 while True:
                     await trio.lowlevel.wait_readable(door)
-                    with (
-                        suppress(ConnectionError, PermissionError),  # the router has died, or it is none
-                        door.accept()[0] as sock,
-                        closing(LauncherLink(sock)) as link,
-                    ):
-                        sock.close()
-                        await self._serve(link)
+                    with suppress(ConnectionError, PermissionError), door.accept()[0] as sock:
+                        nursery.start_soon(self._serve, LauncherLink(sock), resizing)
             except OSError as error:
-                self._cluster.reporter.note(f"a drop-in's SHUTDOWN and CONFIG REWRITE will fail: {error}")
+                self._cluster.reporter.note(f"scale, restart, SHUTDOWN and CONFIG REWRITE will fail: {error}")
 
-    async def _serve(self, link: LauncherLink) -> None:
-        match await link.receive():
+    async def _serve(self, link: LauncherLink, resizing: Resizing) -> None:
+        with closing(link), suppress(ConnectionError):  # the other process has ended
+            try:
+                await self._carry_out(await link.receive(), link, resizing)
+            except Failed as error:
+                await link.send(" ".join(str(error).split()))
+
+    async def _carry_out(self, words: list[str], link: LauncherLink, resizing: Resizing) -> None:
+        """Raises Failed, with the text for the sender."""
+        cluster = self._cluster
+        match words:
             case [user, password, "shutdown", router, *options]:
-                await self._renew_login(Login(user, password))
-                await self._shut_down(link, router, options)
+                async with self._turn:
+                    await self._renew_login(Login(user, password))
+                    await self._shut_down(link, router, options)
+                return
+            case [_, _, "stop", manner]:
+                await self._stop(link, is_forced=manner == "force")
+            case [_, _, "reshape", wanted]:
+                await cluster.wait_for(lambda stage: stage is Stage.SERVING)
+                await link.send()
+                await resizing.carry_out(WantedNodes.from_json(wanted))
+                return
             case [user, password, "rewrite"]:
-                await self._renew_login(Login(user, password))
-                await self._rewrite(link)
-            case [_, _, "keep", *changes]:
-                await self._keep(link, changes)
+                async with self._turn:
+                    await self._renew_login(Login(user, password))
+                    cluster.set_settings(await rewrite_conf(cluster.plan))
             case [_, _, "write", *changes]:
-                await self._write(link, changes)
+                async with self._turn:
+                    write_settings(cluster.plan, changes)
+            case [_, _, "keep", *changes]:
+                async with self._turn:
+                    self._keep(changes)
+            case [_, _, "enable-cluster"]:
+                cluster.change(plain=False)
             case _:
-                await link.send(UNKNOWN_ORDER)
+                raise Failed(UNKNOWN_ORDER)
+        await link.send()
+
+    async def _stop(self, link: LauncherLink, *, is_forced: bool) -> None:
+        """Raises Failed if it is called off, or ConnectionError when `down --force` has given up."""
+        self._cluster.handle(LifeEvent.STOP)
+        if not is_forced:
+            await link.send()
+            await self._cluster.wait_for(lambda stage: not stage.is_ending)
+            raise Failed("the stop is called off")
+
+        self.forcing.add(link)
+        try:
+            await link.send()
+            await link.receive()
+        finally:
+            self.forcing.remove(link)
 
     async def _renew_login(self, of_router: Login) -> None:
         """Clients may have changed the members' password since the launcher has read it."""
@@ -129,23 +177,7 @@ class OwnerRequests:
         plan = self._cluster.plan
         return [each.name for each in plan.nodes() if await refuses_login(plan.address_of(each.port))]
 
-    async def _rewrite(self, link: LauncherLink) -> None:
-        try:
-            self._cluster.set_settings(await rewrite_conf(self._cluster.plan))
-        except Failed as error:
-            await link.send(" ".join(["ERR", *str(error).split()]))
-        else:
-            await link.send()
-
-    async def _write(self, link: LauncherLink, changes: Sequence[str]) -> None:
-        try:
-            write_settings(self._cluster.plan, changes)
-        except Failed as error:
-            await link.send(str(error))
-        else:
-            await link.send()
-
-    async def _keep(self, link: LauncherLink, changes: Sequence[str]) -> None:
+    def _keep(self, changes: Sequence[str]) -> None:
         plan = self._cluster.plan
         keys = by_key(changes).keys()
         settings = (*(each for each in plan.settings if key_of(each) not in keys), *changes)
@@ -158,13 +190,11 @@ class OwnerRequests:
             self._cluster.reporter.note(f"warning: the next start will take CONFIG SET for a --set: {error}")
 
         self._cluster.set_settings(settings)
-        await link.send()
 
     async def _shut_down(self, link: LauncherLink, router: str, options: Sequence[str]) -> None:
         cluster = self._cluster
         if "nosave" not in options and (error := await self._try_to_save(options)):
-            await link.send(error)
-            return
+            raise Failed(error)
 
         await cluster.wait_for(lambda stage: not stage.is_ending)  # a stop that has begun may be called off
         cluster.reporter.note(f"a client has sent {' '.join(['shutdown', *options]).upper()}")

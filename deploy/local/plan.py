@@ -1,6 +1,6 @@
 """The plan of a local cluster: its processes with their ports, directories and slots.
 
-Pure arithmetic: nothing here looks at the machine. Shards of one cluster are numbered from 0 here and from 1
+Only `config` looks at the machine. Shards of one cluster are numbered from 0 here and from 1
 on screen. Primaries get the first ports and the replicas follow row by row, so that the ports of a shard are
 easy to tell (3 shards with a replica each from 7000):
 
@@ -25,22 +25,27 @@ These roles apply only to the first start. A failover changes them, and the laun
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Literal
 
 from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.local.access.client_options import ClientOptions
+from deploy.local.access.password import shared_config
+from deploy.local.shared_settings import by_key, is_drop_in, key_of
 from gossip.slots import SLOT_COUNT
-from node.config.config_file import BLANKS
 from node.config.security_parameters import SENT_BY_PROXIES, Renames, rename_pairs
 from node.config.service_parameters import OWN_PORT, UNIX_SOCKETS
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
+    from deploy.local.record import ClusterRecord
+    from node.config.config import Config
 
 PORT_MAX = 65_535
 SHARDS_MAX = 500
@@ -76,6 +81,30 @@ MEMCACHED_BYTES: Final = 64 << 20  # the default of memcached and ElastiCache
 
 class PlanError(ValueError):
     """The requested cluster cannot exist; the text names the parameter and what to do."""
+
+
+class ClusterKind(Enum):
+    CLUSTER = "shards for cluster clients"
+    GROUP = "one shard, with cluster mode disabled"
+    DROP_IN = "a proxy in place of one Redis"
+    MEMCACHED = "independent memcached nodes"
+    THREADS = "one memcached cache on several cores"
+
+    @classmethod
+    def of(cls, cluster: ClusterPlan | ClusterRecord) -> ClusterKind:
+        """cluster.json has no field for it, because 0.12 must be able to read that file."""
+        if cluster.engine == MEMCACHED:
+            return cls.MEMCACHED
+        if cluster.routers > 1:
+            return cls.THREADS
+        if is_drop_in(cluster.settings):
+            return cls.DROP_IN
+        return cls.GROUP if cluster.plain else cls.CLUSTER
+
+    @property
+    def is_memcached(self) -> bool:
+        """Whether it was made with --engine memcached."""
+        return self in (ClusterKind.MEMCACHED, ClusterKind.THREADS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,25 +168,15 @@ def _endpoint_settings(endpoints: EndpointPorts) -> tuple[str, ...]:
     return tuple(f"{name}={port}" for name, port in zip(ENDPOINT_PARAMETERS, endpoints.ports(), strict=True))
 
 
-def _parted(setting: str) -> tuple[str, str]:
-    name, _, value = setting.partition("=")
-    return name.strip().lower(), value.strip(BLANKS)
-
-
-def last_settings(settings: Sequence[str]) -> dict[str, str]:
-    """Parses `name=value` texts into values by name. The last one wins, as in a process."""
-    return dict(map(_parted, settings))
-
-
 def proxy_port_in(settings: Sequence[str]) -> int:
     """The router's port for plain clients; 0 if it has none."""
-    value = last_settings(settings).get(PROXY_PORT, "")
+    value = by_key(settings).get(PROXY_PORT, "")
     return int(value) if value.isdecimal() else 0
 
 
 def describe_data(settings: Sequence[str]) -> str:
     """One line for the user on whether the data survives a restart with these settings."""
-    last = last_settings(settings)
+    last = by_key(settings)
     if last.get("appendonly", "no").lower() == "yes":
         return "data     in memory, and on disk in a log (appendonly yes)"
     if last.get("save", "").strip('"') and last.get("dbfilename") != "":
@@ -187,6 +206,8 @@ class ClusterPlan:
         routers: for --threads, the number of routers, from `router_port` on. They share `memcached_port`.
         router_index: the first router's position, fixed when the nodes first change; 0: after the last node.
         own_ports: one for each router that shares `router_port`; empty for a router that has it alone.
+        kind: what follows from all that.
+        values: the last of `settings` for each key. Read settings here, or typed and complete with `config`.
     """
 
     shards: int
@@ -208,10 +229,15 @@ class ClusterPlan:
     memcached_tls: bool = False
     router_index: int = 0
     own_ports: tuple[int, ...] = ()
+    kind: ClusterKind = field(init=False)
+    values: Mapping[str, str] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "kind", ClusterKind.of(self))
+        object.__setattr__(self, "values", MappingProxyType(by_key(self.settings)))
+
         needs_cluster = self.replicas or self.router_port or self.plain
-        if self.engine == MEMCACHED and needs_cluster:
+        if self.kind is ClusterKind.MEMCACHED and needs_cluster:
             raise PlanError("--engine memcached: its nodes have no replicas, no router and no cluster mode")
         if self.plain and self.shards != 1:
             raise PlanError(f"--shards {self.shards}: with cluster mode disabled there is one shard")
@@ -253,7 +279,7 @@ class ClusterPlan:
     def _check_memcached(self) -> None:
         if not self.memcached_port:
             return
-        has_cluster_router = self.router_port and not self.plain and self.engine != MEMCACHED
+        has_cluster_router = self.router_port and not self.plain
         if not has_cluster_router:
             raise PlanError(f"--memcached-port {self.memcached_port}: requires a router")
         others = {*self.router_ports, *(() if self.host else self.node_ports)}
@@ -274,6 +300,10 @@ class ClusterPlan:
                 f"--router-port {clashes[0]}: with --host, {self.node_ports[0]} to {self.node_ports[-1]}"
                 " identify the nodes: choose another port"
             )
+
+    def config(self) -> Config:
+        """What all processes share: DIR/processes.conf as it is now, then `settings`. Raises ConfigError."""
+        return shared_config(self.directory, self.settings)
 
     @property
     def node_count(self) -> int:
@@ -297,7 +327,7 @@ class ClusterPlan:
     @property
     def carries(self) -> bool:
         """Whether the router is a proxy."""
-        return last_settings(self.settings).get("router-mode") == "proxy"
+        return self.values.get("router-mode") == "proxy"
 
     @property
     def proxy_port(self) -> int:
@@ -317,7 +347,11 @@ class ClusterPlan:
     def address_of(self, port: int) -> Address:
         """The address for the Redis protocol of the process that has this port in the plan."""
         address = self.client_address_of(port)
-        return Address(address.host, address.port + BUS_OFFSET) if self.engine == MEMCACHED else address
+        return (
+            Address(address.host, address.port + BUS_OFFSET)
+            if self.kind is ClusterKind.MEMCACHED
+            else address
+        )
 
     def client_address_of(self, port: int) -> Address:
         """The address that the clients of this process use."""
@@ -400,8 +434,9 @@ class ClusterPlan:
         if self.is_further_router(process):
             return -self.own_ports.index(process.port)
         index = self.index_of(process)
-        is_later = process.kind == "node" and index >= self.first_router_index
-        return index + (self.routers if self.router_port else 0) * is_later
+        if process.kind == "node" and index >= self.first_router_index and self.router_port:
+            return index + self.routers
+        return index
 
     def slot_range(self, shard: int) -> tuple[int, int]:
         """First and last slot of a shard: contiguous, sizes differ by one at most."""
@@ -441,17 +476,17 @@ def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         # has.
         words += ["--bind", address.host, "--set", f"cluster-announce-ip={address.host}"]
 
-    if process.kind == "node" and plan.engine != MEMCACHED:
+    if process.kind == "node" and plan.kind is not ClusterKind.MEMCACHED:
         words += ["--set", "replication-group=yes"] if plan.plain else ["--cluster"]
     for setting in _role_settings(plan, process):
         words += ["--set", setting]
 
     seed = plan.seed or plan.node_ports[0]
-    if process.port != seed and plan.engine != MEMCACHED:
+    if process.port != seed and plan.kind is not ClusterKind.MEMCACHED:
         words += ["--join", str(plan.address_of(seed))]
 
     for setting in plan.settings:
-        if _applies(plan, process, _parted(setting)[0]):
+        if _applies(plan, process, key_of(setting)):
             words += ["--set", _own_form(plan, process, setting)]
     if zone := plan.zone_of(process):
         words += ["--set", f"zone={zone}"]
@@ -479,12 +514,14 @@ def check_router_count(count: int) -> None:
 def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
     """What the kind of cluster asks of this process. The user's settings override it."""
     door = "memcached-tls-port" if plan.memcached_tls else "memcached-port"
-    if plan.engine == MEMCACHED:
+    if plan.kind is ClusterKind.MEMCACHED:
         yield f"{door}={plan.client_address_of(process.port).port}"
         yield f"memcached-nodes={memcached_nodes(plan, plan.node_ports)}"
         yield f"maxmemory={MEMCACHED_BYTES}"
     elif process.kind == "node":
-        if plan.routers > 1:  # one cache on several cores: a dead node must not stop the others
+        if (
+            plan.kind is ClusterKind.THREADS
+        ):  # one cache on several cores: a dead node must not stop the others
             yield f"maxmemory={MEMCACHED_BYTES // plan.shards}"
             yield "cluster-require-full-coverage=no"
     elif plan.endpoints is not None:
@@ -492,7 +529,7 @@ def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
 
     if process.kind == "router" and plan.memcached_port:
         yield f"{door}={plan.memcached_port}"
-        if plan.routers > 1:
+        if plan.kind is ClusterKind.THREADS:
             yield "memcached-port-shared=yes"
 
 
@@ -507,7 +544,7 @@ def _applies(plan: ClusterPlan, process: ProcessPlan, name: str) -> bool:
 
 def _own_form(plan: ClusterPlan, process: ProcessPlan, setting: str) -> str:
     """The user's setting, with a port or a directory that no other process has."""
-    name, value = _parted(setting)
+    name, value = key_of(setting), setting.partition("=")[2]
     opens_pages = name == "http-port" and value.isdecimal() and int(value) > 0
     if opens_pages:
         return f"http-port={int(value) + plan.http_offset(process)}"

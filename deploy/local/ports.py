@@ -1,36 +1,101 @@
-"""Checks a cluster's ports before any process starts, so that a conflict gives one clear error."""
+"""Lists a cluster's ports, and checks them before a start, so that a conflict gives one clear error."""
 
 import os
 import socket
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from client.inspection.node_view import NodeView, observe_all
 from client.login import PASSWORD_VARIABLE, Login, acting_as
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
-from client.topology import Address
-from deploy.local.access.password import shared_config
+from client.topology import Address, EndpointPorts
 from deploy.local.access.users import config_of_members
 from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     PORT_MAX,
     PROXY_PORT,
     ClusterPlan,
+    ProcessPlan,
     is_beside_bus,
-    last_settings,
 )
 from deploy.local.processes import PROC, command_line
+from node.config.service_parameters import LOCAL_PORT
 from node.slots.shape_planner import some
 
 ROUTER_PORT: Final = 6379
 ROUTER_PORTS_TRIED: Final = 100
 PROBE_TIMEOUT_MS: Final = 1_000  # another program on the port may never reply
-SHARED_PARAMETERS: Final = (PROXY_PORT, "router-primary-port", "router-reader-port")
+FOR_CLIENTS: Final = {
+    PROXY_PORT: "plain clients",
+    "router-primary-port": "the primary",
+    "router-reader-port": "readers",
+    "sentinel-port": "Sentinel clients",
+    LOCAL_PORT: "local clients",
+}
+"""The parameters that give the routers a further port, each with its purpose."""
 
 
 class PortTaken(Exception):
     """A port or address that the cluster needs is unavailable; the text says which, why, and what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """A port that the cluster opens.
+
+    Attributes:
+        holders: the processes that have it, or share it.
+        option: what moves it.
+        purpose: who connects there; '' for a member's port, which has a bus port above it.
+    """
+
+    address: Address
+    holders: tuple[ProcessPlan, ...]
+    option: str
+    purpose: str = ""
+
+    @property
+    def ports(self) -> tuple[int, ...]:
+        return (self.address.port,) if self.purpose else (self.address.port, self.address.port + BUS_OFFSET)
+
+    def is_free(self) -> bool:
+        host, port = self.address
+        if not 0 < port <= PORT_MAX:  # the routers' ports for HTTP count down
+            return False
+        return can_bind(port, socket.SOCK_STREAM, host) if self.purpose else is_free(port, host)
+
+
+def listeners(plan: ClusterPlan) -> Iterator[Listener]:
+    """Every port of the cluster. The members' come first. Raises ConfigError."""
+    config = plan.config()
+    routers = tuple(plan.router_processes())
+    if plan.own_ports:
+        yield Listener(plan.router_address(plan.router_port), routers, "--router-port")
+    for process in plan.processes():
+        option = "--router-port" if process.kind == "router" else "--port"
+        yield Listener(plan.client_address_of(process.port), (process,), option)
+
+    for process in plan.processes() if config.integer("http-port") else ():
+        port = config.integer("http-port") + plan.http_offset(process)
+        yield Listener(
+            plan.client_address_of(process.port)._replace(port=port), (process,), "http-port", "HTTP"
+        )
+
+    if plan.memcached_port:
+        yield Listener(
+            plan.router_address(plan.memcached_port), routers, "--memcached-port", "memcached clients"
+        )
+    endpoints = dict(zip(ENDPOINT_PARAMETERS, (plan.endpoints or EndpointPorts()).ports(), strict=True))
+    for name, purpose in FOR_CLIENTS.items() if routers else ():
+        if port := config.integer(name) if name in config.given else endpoints.get(name, 0):
+            yield Listener(plan.router_address(port), routers, name, purpose)
+
+
+def ports_of(plan: ClusterPlan, *, without: str = "") -> set[int]:
+    """The numbers of all `listeners`, except those that this option moves. Raises ConfigError."""
+    return {port for each in listeners(plan) if each.option != without for port in each.ports}
 
 
 def choose_router_port(avoid: Sequence[int]) -> int:
@@ -49,41 +114,29 @@ def choose_router_port(avoid: Sequence[int]) -> int:
     )
 
 
-async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
+async def check_ports(plan: ClusterPlan, running: Container[str] = (), held: Container[int] = ()) -> None:
     """Raises PortTaken unless every port of the plan is free, or held by its own process.
+
+    Routers that share their ports would silently share them with the routers of another cluster too.
 
     Args:
         running: the names of the processes that already run.
+        held: ports that the cluster has already.
     """
-    wanted = {
-        each: plan.client_address_of(each.port) for each in plan.processes() if each.name not in running
-    }
-    _check_addresses(address.host for address in wanted.values())
+    needed = [each for each in listeners(plan) if not any(holder.name in running for holder in each.holders)]
+    _check_addresses(each.address.host for each in needed)
 
-    has_router = has_running_router(plan, running)
-    if plan.memcached_port and not has_router:
-        host = plan.host or LOCAL_HOST
-        if not can_bind(plan.memcached_port, socket.SOCK_STREAM, host):
-            raise PortTaken(f"port {plan.memcached_port}, for memcached clients, is taken by another program")
-    if plan.proxy_port and not has_router:
-        host = plan.host or LOCAL_HOST
-        if not can_bind(plan.proxy_port, socket.SOCK_STREAM, host):
-            raise PortTaken(
-                f"port {plan.proxy_port}, for plain clients, is taken: set another router-proxy-port"
-            )
-
-    places = [(each.kind, address) for each, address in wanted.items()]
-    if plan.own_ports and not has_router:
-        check_shared_ports(plan)
-        places.insert(0, ("router", plan.router_address(plan.router_port)))
-    taken = [(kind, address) for kind, address in places if not is_free(address.port, address.host)]
-    if not taken:
-        _check_sentinel_port(plan, running)
+    taken = next((each for each in needed if each.address.port not in held and not each.is_free()), None)
+    if taken is None:
         return
+    address, option = taken.address, taken.option
+    if taken.purpose:
+        raise PortTaken(
+            f"port {address.port} is taken by another program, and is needed for {taken.purpose}: stop it or"
+            f" choose another {option}"
+        )
 
-    # Say who has the first of them, because the remedy depends on that.
-    kind, address = taken[0]
-    option = "--router-port" if kind == "router" else "--port"
+    # Say who has it, because the remedy depends on that.
     view = (await observe_all([address], PROBE_TIMEOUT_MS))[address]
     if isinstance(view, str) and "WRONGPASS" in view:  # only a copy of our cluster knows the members' login
         password = config_of_members(plan).text("requirepass") or os.environ.get(PASSWORD_VARIABLE, "")
@@ -105,47 +158,15 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = ()) -> None:
         who = f"another program on its bus port {address.port + BUS_OFFSET}"
     else:
         who = "another program"
-    if kind == "router" and address.port in plan.own_ports:
+    if address.port in plan.own_ports:
         raise PortTaken(f"port {address.port}, a router's own port, is taken by {who}: stop it")
     where = "" if address.host == LOCAL_HOST else f" of {address.host}"
     raise PortTaken(f"port {address.port}{where} is taken by {who}: stop it or choose another {option}")
 
 
-def _check_sentinel_port(plan: ClusterPlan, running: Container[str]) -> None:
-    """A drop-in's router opens it only after the restore, which can take minutes."""
-    router = plan.router()
-    if router is None or router.name in running:
-        return
-
-    port = last_settings(plan.settings).get("sentinel-port", "")
-    is_port = port.isdecimal() and 0 < int(port) <= PORT_MAX
-    if is_port and not can_bind(int(port), socket.SOCK_STREAM, plan.client_address_of(router.port).host):
-        raise PortTaken(
-            f"port {port}, for Sentinel clients, is taken by another program: stop it or choose another"
-            " --sentinel-port"
-        )
-
-
 def has_running_router(plan: ClusterPlan, running: Container[str]) -> bool:
     """Whether a router holds the ports for clients. `running`: the names of the processes that run."""
     return any(each.name in running for each in plan.router_processes())
-
-
-def check_shared_ports(plan: ClusterPlan, held: Container[int] = ()) -> None:
-    """Raises PortTaken if a port that the parameters give the routers is taken, or ConfigError.
-
-    Routers that share their ports would silently share them with the routers of another cluster too.
-
-    Args:
-        held: the ports that this cluster's routers have already.
-    """
-    config = shared_config(plan.directory, plan.settings)
-    ports = dict(zip(ENDPOINT_PARAMETERS, plan.endpoints.ports(), strict=True)) if plan.endpoints else {}
-    ports |= {name: config.integer(name) for name in SHARED_PARAMETERS if name in config.given}
-    for name, port in ports.items():
-        is_needed = port and port not in held
-        if is_needed and not can_bind(port, socket.SOCK_STREAM, plan.host or LOCAL_HOST):
-            raise PortTaken(f"port {port} is taken by another program: stop it or set another {name}")
 
 
 def _check_addresses(hosts: Iterable[str]) -> None:

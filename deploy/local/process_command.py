@@ -8,7 +8,6 @@ from deploy.local.access.password import (
     own_config,
     password_settings,
     read_password,
-    shared_config,
     write_process_config,
 )
 from deploy.local.access.secret_settings import move_secrets_to_file
@@ -43,7 +42,7 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
         words += ["--config", str(write_process_config(plan.process_directory(process), password))]
 
     with suppress(ConfigError):  # the process reports it
-        config = shared_config(plan.directory, plan.settings)
+        config = plan.config()
         if uses_bus_key_file(plan, config):
             words += ["--set", f"gossip-key-file={bus_key_file(plan.directory).absolute()}"]
         if config.text("requirepass") and not config.text("masterauth"):  # they lack a login of their own

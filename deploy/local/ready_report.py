@@ -14,11 +14,10 @@ from client.settings import settings_at
 from client.topology import Address, parse_address
 from deploy.local.access.bind import member_bind_of
 from deploy.local.access.client_options import ClientOptions
-from deploy.local.access.password import shared_config
 from deploy.local.hints import hints_of
 from deploy.local.launched import Launched
 from deploy.local.memcached import memcached_row
-from deploy.local.plan import MEMCACHED, ClusterPlan, describe_data
+from deploy.local.plan import ClusterKind, ClusterPlan, describe_data
 from node.cluster.announcement import announced, is_loopback, reachable
 from node.config.config import ConfigError, StartError
 from node.network.listeners import addresses_to_bind
@@ -27,7 +26,7 @@ from node.network.listeners import addresses_to_bind
 def report_missing_copies(cluster: Launched) -> None:
     """A first start waits until writes are taken, so it names at once a setting that prevents them."""
     with suppress(ConfigError):  # the processes report that
-        config = shared_config(cluster.plan.directory, cluster.plan.settings)
+        config = cluster.plan.config()
         for finding in missing_copies(dict(config.shown()), cluster.plan.replicas):
             cluster.reporter.note(f"warning: {finding}")
 
@@ -38,7 +37,7 @@ async def report_data(cluster: Launched, member: Address) -> None:
     with suppress(Failed):  # the launcher's user may lack the permission
         settings = await settings_at(member)
     with suppress(ConfigError):  # the file has changed since the processes read it
-        config = shared_config(cluster.plan.directory, cluster.plan.settings)
+        config = cluster.plan.config()
         cluster.reporter.note(describe_data([*config.shared(), *map("=".join, settings.items())]))
 
 
@@ -50,7 +49,7 @@ async def report_ready(
         cluster.reporter.note(f"warning: {finding}")
 
     rows = build_rows(seen)
-    independent = cluster.plan.engine == MEMCACHED
+    independent = cluster.plan.kind is ClusterKind.MEMCACHED
     if independent:
         rows = [memcached_row(row) for row in rows]
 
@@ -76,7 +75,7 @@ def _outward_hosts(plan: ClusterPlan) -> tuple[str, str]:
     if plan.host:
         return LOCAL_HOST, LOCAL_HOST
     try:
-        config = shared_config(plan.directory, plan.settings)
+        config = plan.config()
         for_clients = config.text("cluster-announce-ip") or reachable(addresses_to_bind(config))
         is_hidden = member_bind_of(plan, config) == LOCAL_HOST
         return for_clients, LOCAL_HOST if is_hidden else announced(config, "node").host

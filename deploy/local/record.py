@@ -1,7 +1,6 @@
 """The files in a cluster's directory, mainly cluster.json and the launcher's lock.
 
     DIR/cluster.json        shape of the cluster, the launcher's process, every process it started
-    DIR/cluster.wanted      a request from grapevine scale, which the launcher consumes
     DIR/cluster.opened      clients could write, even if the first start did not complete (first_start.py)
     DIR/cluster.lock        locked while the launcher runs; the kernel releases it when the launcher dies
     DIR/launcher.log        output of a detached launcher
@@ -23,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from client.topology import EndpointPorts
-from deploy.local.plan import ClusterPlan
+from deploy.local.plan import ClusterKind, ClusterPlan
 from deploy.local.processes import ProcessKey, is_alive, open_files
 from gossip.state import LOCK_FILE, replace_file
 from node.config.siblings import LAUNCHER_LOCK
@@ -75,6 +74,10 @@ class ClusterRecord:
     memcached_tls: bool = False  # memcached clients speak TLS
     router_index: int = 0  # see ClusterPlan
     own_ports: tuple[int, ...] = ()  # of the routers that share `router_port`
+
+    @property
+    def kind(self) -> ClusterKind:
+        return ClusterKind.of(self)
 
     def plan(self, directory: Path) -> ClusterPlan:
         return ClusterPlan(
@@ -169,59 +172,6 @@ def write_record(directory: Path, record: ClusterRecord) -> None:
     number = FORMAT_WITH_OWN_PORTS if record.own_ports else FORMAT
     text = json.dumps({"format": number, **fields}, indent=1) + "\n"
     replace_file(_path(directory), text.encode())
-
-
-@dataclass(frozen=True, slots=True)
-class WantedNodes:
-    """A request for the launcher to supervise the nodes at `ports`.
-
-    New nodes start empty, and the data of removed nodes is deleted. `settings` apply from each node's next
-    start; None keeps the current ones. With `own_ports`, only the routers change.
-    """
-
-    shards: int
-    replicas: int
-    ports: tuple[int, ...]
-    settings: tuple[str, ...] | None = None
-    own_ports: tuple[int, ...] = ()
-
-
-def write_wanted(directory: Path, wanted: WantedNodes) -> None:
-    """Raises OSError: it could not be written."""
-    path = _wanted_path(directory)
-    content = json.dumps(asdict(wanted)).encode()
-    try:
-        replace_file(path, content, beside=directory / "wanted.tmp")  # the launcher writes cluster.tmp
-    except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-            raise
-        replace_file(path, content)  # borrows the launcher's reserve, because a scale-in frees space
-
-
-def take_wanted(directory: Path) -> WantedNodes | None:
-    """Reads and deletes the pending request; None if there is none.
-
-    Raises:
-        RecordError: the request is unreadable or damaged.
-    """
-    path = _wanted_path(directory)
-    try:
-        fields = json.loads(path.read_text())
-        path.unlink()
-        ports = tuple(map(int, fields["ports"]))
-        settings = None if fields.get("settings") is None else tuple(map(str, fields["settings"]))
-        own_ports = tuple(map(int, fields.get("own_ports", ())))
-        return WantedNodes(int(fields["shards"]), int(fields["replicas"]), ports, settings, own_ports)
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise RecordError(f"cannot read {path}: {error.strerror}") from None
-    except (ValueError, KeyError, TypeError) as error:
-        raise RecordError(f"{path} is damaged ({error}): nothing changes") from None
-
-
-def _wanted_path(directory: Path) -> Path:
-    return directory / "cluster.wanted"
 
 
 def cannot_write(directory: Path, error: OSError) -> RecordError:

@@ -1,19 +1,8 @@
-"""A stop that cannot save is called off, and the cluster serves on, as Redis does.
-
-The launcher and `grapevine down` tell each other of that with locks on single bytes of the cluster's
-directory. Those need no disk space, end with their process, and mean nothing to an older version.
-
-    byte 0    `down --force` runs, so the stop is not called off
-    byte N    the launcher's present or next stop is its Nth, and may be called off
-"""
+"""A stop that cannot save is called off, and the cluster serves on, as Redis does."""
 
 from __future__ import annotations
 
-import fcntl
-import os
-import struct
-from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -28,8 +17,6 @@ if TYPE_CHECKING:
 
 NOT_SAVED: Final = "ERR Errors trying to SHUTDOWN. Check logs."
 ASK_MS: Final = 500  # short, because the stop itself finds a failure that is missed here
-_FLOCK: Final = struct.Struct("hhqqi4x")  # struct flock: type, whence, start, length, pid
-_TO_THE_END: Final = 0
 
 
 async def find_unable_primary(
@@ -62,53 +49,6 @@ def describe_refusal(directory: Path, name: str = "") -> str:
         f" {directory}. Or copy the data to another disk with grapevine backup, and add --force to discard"
         " what is unsaved"
     )
-
-
-def mark_forced(directory: Path) -> AbstractContextManager[None]:
-    """Makes `is_forced` true."""
-    return _locking(directory, 0)
-
-
-def is_forced(directory: Path) -> bool:
-    """Whether `grapevine down --force` waits for this cluster."""
-    return _locked_byte(directory, 0, 1) is not None
-
-
-def mark_attempt(directory: Path, number: int) -> AbstractContextManager[None]:
-    """Makes `present_attempt` return this number, which counts from 1."""
-    return _locking(directory, number)
-
-
-def present_attempt(directory: Path) -> int:
-    """A number that grows when a stop is called off; 0 if no launcher would call one off."""
-    return _locked_byte(directory, 1, _TO_THE_END) or 0
-
-
-@contextmanager
-def _locking(directory: Path, byte: int) -> Iterator[None]:
-    with ExitStack() as stack:
-        with suppress(OSError):  # the directory is deleted or cannot be locked; stop anyway
-            request = _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, byte, 1, 0)
-            fcntl.fcntl(_open(directory, stack), fcntl.F_OFD_SETLK, request)
-        yield
-
-
-def _locked_byte(directory: Path, first: int, count: int) -> int | None:
-    request = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, first, count, 0)
-    try:
-        with ExitStack() as stack:
-            kind, _, byte, _, _ = _FLOCK.unpack(
-                fcntl.fcntl(_open(directory, stack), fcntl.F_OFD_GETLK, request)
-            )
-    except OSError:  # then nobody could lock it either
-        return None
-    return None if kind == fcntl.F_UNLCK else int(byte)
-
-
-def _open(directory: Path, stack: ExitStack) -> int:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
-    stack.callback(os.close, descriptor)
-    return descriptor
 
 
 def _is_full(directory: Path) -> bool:

@@ -1,9 +1,7 @@
 """Starts and stops the nodes and routers of a running cluster, as `grapevine scale` asks its launcher to."""
 
-import signal
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
 
 import trio
 
@@ -13,12 +11,10 @@ from deploy.local.launched import Launched
 from deploy.local.life import Stage
 from deploy.local.node_directory import clear_directory, set_aside
 from deploy.local.orderly_stop import end_children
+from deploy.local.orders import WantedNodes
 from deploy.local.own_members import first_own
-from deploy.local.plan import ClusterPlan, ProcessPlan, last_settings
-from deploy.local.record import RecordError, WantedNodes, take_wanted
+from deploy.local.plan import ClusterPlan, ProcessPlan
 from router.dump.kept_copies import prune
-
-RESIZE: Final = signal.SIGUSR2  # from deploy/operations/scale_local.py
 
 
 async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:
@@ -29,64 +25,47 @@ async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:
 
 
 class Resizing:
-    """Carries out the requests in DIR/cluster.wanted, one at a time."""
+    """The tasks of new processes go into `nursery`."""
 
-    def __init__(self, cluster: Launched, spawner: Spawner) -> None:
+    def __init__(self, cluster: Launched, spawner: Spawner, nursery: trio.Nursery) -> None:
         self._cluster = cluster
         self._spawner = spawner
-        self._requested = trio.Event()  # a signal has come since the last request was read
+        self._nursery = nursery
+        self._turn = trio.Lock()
 
-    def request(self) -> None:
-        """The launcher has got the signal RESIZE."""
-        self._requested.set()
-
-    async def run(self, nursery: trio.Nursery) -> None:
-        """Runs until it is cancelled. The tasks of new processes go into `nursery`."""
-        cluster = self._cluster
-        while True:
-            await self._requested.wait()
-            self._requested = trio.Event()
-            try:
-                wanted = take_wanted(cluster.plan.directory)
-            except RecordError as error:
-                cluster.reporter.note(str(error))
-                continue
-
-            if wanted is None or cluster.stage is not Stage.SERVING:
-                continue
+    async def carry_out(self, wanted: WantedNodes) -> None:
+        """Waits for the earlier orders. A stop that has begun by then takes its place."""
+        async with self._turn:
+            if self._cluster.stage is not Stage.SERVING:
+                return
             if wanted.own_ports:
-                await self._resize_routers(wanted.own_ports, nursery)
+                await self._resize_routers(wanted.own_ports)
             else:
-                await self._resize(wanted, nursery)
+                await self._resize(wanted)
 
-    async def _resize_routers(self, own_ports: tuple[int, ...], nursery: trio.Nursery) -> None:
+    async def _resize_routers(self, own_ports: tuple[int, ...]) -> None:
         """Changes one router at a time, so that the record names all that run, and the others serve."""
         cluster = self._cluster
         for child in [each for each in cluster.children if cluster.plan.is_further_router(each.plan)]:
             if child.plan.port not in own_ports:
                 await self._remove_router(child)
         if not cluster.plan.own_ports:
-            await self._share_first_router(own_ports[0], nursery)
+            await self._share_first_router(own_ports[0])
         for port in own_ports:
             if port not in cluster.plan.own_ports:
-                await self._add_router(port, nursery)
+                await self._add_router(port)
 
     async def _remove_router(self, child: Child) -> None:
         cluster = self._cluster
         await end_children(cluster, [child])
         child.ports.stop()
         child.hints.cancel()
-        await self._clear(child.plan)
+        await self._forget(child)
 
-        cluster.children.remove(child)
-        cluster.record = replace(
-            cluster.record,
-            started=tuple(each for each in cluster.record.started if each.name != child.plan.name),
-        )
-        self._set_own_ports(tuple(port for port in cluster.plan.own_ports if port != child.plan.port))
+        cluster.change(own_ports=tuple(port for port in cluster.plan.own_ports if port != child.plan.port))
         cluster.reporter.note(f"scaled: {child.plan.name} ended")
 
-    async def _share_first_router(self, own_port: int, nursery: trio.Nursery) -> None:
+    async def _share_first_router(self, own_port: int) -> None:
         """Restarts the lone router with a port of its own. Its new clients wait meanwhile."""
         cluster = self._cluster
         before = next(each for each in cluster.children if each.plan.kind == "router")
@@ -94,98 +73,85 @@ class Resizing:
         if cluster.stage.is_ending:
             return
 
-        self._set_own_ports((own_port,))
+        cluster.change(own_ports=(own_port,))
         child = Child(cluster, replace(before.plan, port=own_port), self._spawner)
         child.ports = before.ports
         child.hints = before.hints
         cluster.children.remove(before)
-        self._begin_child(child, nursery)
+        self._begin_child(child)
 
         with trio.move_on_after(FORM_MS / 1000):  # no other router can bind its ports before
             await child.answered.wait()
 
-    async def _add_router(self, own_port: int, nursery: trio.Nursery) -> None:
+    async def _add_router(self, own_port: int) -> None:
         cluster = self._cluster
         *_, process = replace(cluster.plan, own_ports=(*cluster.plan.own_ports, own_port)).router_processes()
         child = Child(cluster, process, self._spawner)
         await self._make_room(process)
         seed = await answering_port(cluster.plan)
-        await child.attend_router(nursery)
+        await child.attend_router(self._nursery)
         if cluster.stage.is_ending:
             return
 
         cluster.plan = replace(cluster.plan, seed=seed)
-        self._set_own_ports((*cluster.plan.own_ports, own_port))
-        self._begin_child(child, nursery)
+        cluster.change(own_ports=(*cluster.plan.own_ports, own_port))
+        self._begin_child(child)
         cluster.reporter.note(f"scaled: {process.name} started")
 
-    def _set_own_ports(self, own_ports: tuple[int, ...]) -> None:
-        cluster = self._cluster
-        cluster.plan = replace(cluster.plan, own_ports=own_ports)
-        cluster.set_record(replace(cluster.record, own_ports=own_ports))
-
-    def _begin_child(self, child: Child, nursery: trio.Nursery) -> None:
+    def _begin_child(self, child: Child) -> None:
         """Adds a process to the running cluster."""
         cluster = self._cluster
         cluster.children.append(child)
-        nursery.start_soon(child.keep)
+        self._nursery.start_soon(child.keep)
         child.start()
 
-    async def _resize(self, wanted: WantedNodes, nursery: trio.Nursery) -> None:
+    async def _resize(self, wanted: WantedNodes) -> None:
         """Stops all nodes that are no longer wanted at once, then starts the new ones."""
         cluster = self._cluster
-        has_pages = (
-            cluster.plan.router_port and last_settings(cluster.plan.settings).get("http-port", "0") != "0"
-        )
-        plan = replace(
-            cluster.plan,
-            shards=wanted.shards,
-            replicas=wanted.replicas,
-            ports=wanted.ports,
-            settings=cluster.plan.settings if wanted.settings is None else wanted.settings,
-            first_shards=cluster.plan.first_shards or cluster.plan.shards,
-            router_index=cluster.plan.first_router_index if has_pages else cluster.plan.router_index,
-        )
-        nodes = {child.plan.port: child for child in cluster.children if child.plan.kind == "node"}
+        before = cluster.plan
+        nodes = {child.plan.port: child for child in cluster.children_of("node")}
         staying = [port for port in wanted.ports if port in nodes]
-        plan = replace(plan, seed=await answering_port(plan, staying) if staying else 0)
+        seed = await answering_port(before, staying) if staying else 0
 
         going = [child for port, child in nodes.items() if port not in wanted.ports]
         await end_children(cluster, going)
         for child in going:
-            await self._clear(child.plan)
+            await self._forget(child)
 
-        coming = [each for each in plan.nodes() if each.port not in nodes]
+        then = replace(before, shards=wanted.shards, replicas=wanted.replicas, ports=wanted.ports)
+        coming = [each for each in then.nodes() if each.port not in nodes]
         for process in coming:
             await self._make_room(process)
 
-        cluster.plan = plan
-        names = {child.plan.name for child in going}
-        started = tuple(each for each in cluster.record.started if each.name not in names)
-        record = replace(cluster.record, shards=plan.shards, replicas=plan.replicas, ports=plan.ports)
-        record = replace(record, router_index=plan.router_index)
-        cluster.set_record(
-            replace(record, first_shards=plan.first_shards, settings=plan.settings, started=started)
+        has_pages = before.router_port and before.values.get("http-port", "0") != "0"
+        cluster.plan = replace(cluster.plan, seed=seed)
+        cluster.change(
+            shards=wanted.shards,
+            replicas=wanted.replicas,
+            ports=wanted.ports,
+            settings=cluster.plan.settings if wanted.settings is None else wanted.settings,
+            first_shards=before.first_shards or before.shards,
+            router_index=before.first_router_index if has_pages else before.router_index,
         )
-
-        cluster.children = [child for child in cluster.children if child not in going]
         for process in coming:
-            self._begin_child(Child(cluster, process, self._spawner), nursery)
+            self._begin_child(Child(cluster, process, self._spawner))
 
-        for verb, names_of in (
-            ("ended", [each.plan.name for each in going]),
-            ("started", [p.name for p in coming]),
-        ):
-            if names_of:
-                cluster.reporter.note(f"scaled: {', '.join(names_of)} {verb}")
+        for verb, processes in (("ended", [each.plan for each in going]), ("started", coming)):
+            if processes:
+                cluster.reporter.note(f"scaled: {', '.join(each.name for each in processes)} {verb}")
 
-    async def _clear(self, process: ProcessPlan) -> None:
+    async def _forget(self, child: Child) -> None:
+        """Removes a process that has ended, and its files. The next change of the record writes that."""
         cluster = self._cluster
-        directory = cluster.plan.process_directory(process)
+        directory = cluster.plan.process_directory(child.plan)
         try:
             await trio.to_thread.run_sync(clear_directory, directory)
         except OSError as error:
             cluster.reporter.note(f"{directory} cannot be removed: {error.strerror}")
+
+        cluster.children.remove(child)
+        started = tuple(each for each in cluster.record.started if each.name != child.plan.name)
+        cluster.record = replace(cluster.record, started=started)
 
     async def _make_room(self, process: ProcessPlan) -> None:
         cluster = self._cluster

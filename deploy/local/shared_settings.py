@@ -6,11 +6,13 @@ A setting is `name=value`, or `user=NAME RULES`. Its key is the parameter's main
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from node.acl.rules import Account, CommandCatalogue, RuleError
 from node.acl.user_lines import with_hashes
 from node.config.config_file import split_rules
+from node.config.parameter_kinds import BadValue
 from node.config.redis_conf import BY_ANY_NAME
 
 if TYPE_CHECKING:
@@ -19,6 +21,7 @@ if TYPE_CHECKING:
 
 USER: Final = "user "
 DEFAULT_USER: Final = f"{USER}default"
+OF_DROP_IN: Final = {"router-mode": "proxy", "router-hide-cluster": "yes"}
 
 
 def key_of(setting: str) -> str:
@@ -32,6 +35,22 @@ def key_of(setting: str) -> str:
 def by_key(settings: Iterable[str]) -> dict[str, str]:
     """The last value of each key."""
     return {key_of(each): each.partition("=")[2] for each in settings}
+
+
+def canonical(settings: Iterable[str]) -> dict[str, str]:
+    """The valid parameters among these settings, with their values as CONFIG GET shows them."""
+    found = {}
+    for name, text in by_key(settings).items():
+        if (row := BY_ANY_NAME.get(name)) is not None:
+            with suppress(BadValue):
+                found[name] = row.kind.show(row.kind.parse(text, row.default))
+    return found
+
+
+def is_drop_in(settings: Iterable[str]) -> bool:
+    """Whether a router with these settings looks like a stand-alone server."""
+    values = by_key(settings)
+    return all(values.get(name, "").lower() == value for name, value in OF_DROP_IN.items())
 
 
 def settings_of(config: Config) -> tuple[str, ...]:

@@ -11,11 +11,10 @@ import trio
 from client.errors import Failed
 from client.topology import Address
 from deploy.local.crowding import CATCH_UP_S, crowded_settings, until_caught_up, usable_cores
-from deploy.local.drop_in import is_drop_in
 from deploy.local.first_start import mark_opened
 from deploy.local.forming import Forming
 from deploy.local.life import LifeEvent, Stage
-from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.local.plan import ClusterKind, ClusterPlan
 from deploy.local.ready_report import report_data, report_ready
 from deploy.local.record import cannot_write
 from deploy.local.witness import end_witness, run_witness
@@ -76,7 +75,11 @@ class Startup:
         forming = Forming(self._cluster, self._cluster.plan, adopts=self._adopts)
         try:
             await forming.run()
-            if forming.waiting_for and self._confirm is not None and self._cluster.plan.engine != MEMCACHED:
+            if (
+                forming.waiting_for
+                and self._confirm is not None
+                and self._cluster.plan.kind is not ClusterKind.MEMCACHED
+            ):
                 # It must not serve without the given password.
                 await self._confirm(list(forming.members or forming.seen))
             await self._conclude(forming, is_taken_over=True)
@@ -175,7 +178,7 @@ class Startup:
 
     def _keep_for_clients(self) -> None:
         """A replica that dies or gets no copy is no reason to take the data from its clients."""
-        if self._restored or is_drop_in(self._cluster.plan.settings):
+        if self._restored or self._cluster.plan.kind is ClusterKind.DROP_IN:
             self._cluster.handle(LifeEvent.WRITABLE)
 
     async def _form(self, forming: Forming) -> Forming:
@@ -195,13 +198,13 @@ class Startup:
 
         members = forming.members
         hints: Sequence[str] = ()
-        if self._confirm is not None and cluster.plan.engine != MEMCACHED:
+        if self._confirm is not None and cluster.plan.kind is not ClusterKind.MEMCACHED:
             hints = await self._confirm(list(members))
 
         cluster.handle(LifeEvent.READY)
         cluster.set_record(replace(cluster.record, formed=True))
 
-        if cluster.plan.engine != MEMCACHED:
+        if cluster.plan.kind is not ClusterKind.MEMCACHED:
             await report_data(cluster, next(iter(members)))
             for text in forming.warnings():
                 cluster.reporter.note(f"warning: {text}")

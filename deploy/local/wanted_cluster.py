@@ -16,13 +16,13 @@ from deploy.local.plan import (
     MEMCACHED,
     OWN_TO_EACH,
     PORT_MAX,
+    ClusterKind,
     ClusterPlan,
     PlanError,
-    last_settings,
 )
 from deploy.local.ports import ROUTER_PORT, PortTaken, choose_router_port, has_running_router
 from deploy.local.record import ClusterRecord
-from deploy.local.shared_settings import with_changes
+from deploy.local.shared_settings import by_key, with_changes
 from node.config.s3_url import Location
 
 SHARDS: Final = 3
@@ -97,7 +97,7 @@ def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: 
         wanted = _new_cluster(options, free_router_port)
 
     # An existing memcached port keeps its TLS setting, unless --tls is given.
-    serves_memcached = record is not None and (record.memcached_port or record.engine == MEMCACHED)
+    serves_memcached = record is not None and (record.memcached_port or record.kind is ClusterKind.MEMCACHED)
     if options.tls or not serves_memcached:
         wanted = replace(wanted, memcached_tls=options.tls or ca_file(options.directory).exists())
 
@@ -164,8 +164,8 @@ def _existing_cluster(options: UpOptions, record: ClusterRecord, free_router_por
 
 def _refuse_contradictions(options: UpOptions, record: ClusterRecord) -> None:
     """Raises PlanError for an option that only a new cluster could follow."""
-    threaded = record.routers > 1
-    engine = MEMCACHED if threaded else record.engine
+    threaded = record.kind is ClusterKind.THREADS
+    engine = MEMCACHED if record.kind.is_memcached else record.engine
     if options.engine not in (None, engine):
         raise PlanError(
             f"--engine {options.engine}: the nodes in {options.directory} are for {engine} clients; leave"
@@ -229,7 +229,7 @@ def with_free_ports(options: UpOptions) -> UpOptions:
     bare = replace(options, port=None, router_port=None, memcached_port=None, endpoints=NOWHERE, settings=())
     plan = resolve(bare, None, ROUTER_PORT).plan(options.directory)
 
-    settings = last_settings(options.settings)
+    settings = by_key(options.settings)
     named = {options.router_port, options.memcached_port, *options.endpoints.ports()}
     named |= {int(value) for name, value in settings.items() if name.endswith("-port") and value.isdecimal()}
     # A named port may have a bus port, and must not be the bus port of a chosen one.
@@ -263,7 +263,7 @@ def with_free_ports(options: UpOptions) -> UpOptions:
 
 def find_router_port(options: UpOptions, record: ClusterRecord | None, running: Container[str]) -> int:
     """A free port for the router, if one is wanted and the options name none."""
-    if record is not None and record.routers > 1:
+    if record is not None and record.kind is ClusterKind.THREADS:
         return record.router_port
     if MEMCACHED in (options.engine, None if record is None else record.engine):
         return NO_ROUTER

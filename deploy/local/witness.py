@@ -17,9 +17,10 @@ from deploy.local.adoption import Adopted, running_as
 from deploy.local.child import Spawner, log_path
 from deploy.local.launched import Launched
 from deploy.local.member_states import state_shows, voter_set_in
-from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, ProcessPlan, last_settings
+from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, ProcessPlan
 from deploy.local.processes import identify
 from deploy.local.record import Started
+from deploy.local.shared_settings import by_key
 from deploy.local.spawn import last_line
 from deploy.local.supervision import TERMINATE_MS
 from gossip.saved_state import SavedState
@@ -96,7 +97,7 @@ def _without_clients(plan: ClusterPlan) -> ClusterPlan:
     while port in (*plan.node_ports, *plan.router_ports):
         port = reserve_ports(1).start
 
-    settings = tuple(each for each in plan.settings if _FOR_CLIENTS.isdisjoint(last_settings([each])))
+    settings = tuple(each for each in plan.settings if _FOR_CLIENTS.isdisjoint(by_key([each])))
     if read_drop_in_tls(plan.directory) is not None:  # it may have a plain port beside its TLS port
         settings = (*settings, "port=0")
     return replace(plan, router_port=port, own_ports=(), memcached_port=0, endpoints=None, settings=settings)

@@ -27,9 +27,10 @@ from client.login import MEMBER_PASSWORD_FILE
 from deploy.local.access.certificates import make_authority
 from deploy.local.access.password import empty_password_notice, make_password, password_file, read_password
 from deploy.local.access.tls_files import ca_file, tls_directory
-from deploy.local.drop_in import is_drop_in, preset_beside, require_drop_in
+from deploy.local.drop_in import preset_beside, require_drop_in
 from deploy.local.plan import PROXY_PORT, PlanError
 from deploy.local.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT, refuse_other_layout
+from deploy.local.shared_settings import is_drop_in
 from deploy.machines.app_config import app_files, entrances_in
 from deploy.machines.certificates import certify_machine, update_authority
 from deploy.machines.compose import compose_file

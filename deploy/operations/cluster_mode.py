@@ -21,12 +21,11 @@ from client.inspection.member_health import disk_failure
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView, parse_info
-from deploy.local.launcher import ENABLE_CLUSTER
+from deploy.local.orders import enable_cluster_mode
 from deploy.local.own_members import refuse_neighbours
-from deploy.local.processes import send_signal
 from deploy.local.record import ClusterRecord, RecordError
-from deploy.operations.restart_local import LAUNCHER_S, RollingRestart
-from deploy.operations.rolling import DISK_S
+from deploy.operations.restart_local import RollingRestart
+from deploy.operations.rolling import DISK_S, parameters
 from deploy.operations.scale_local import scaling_alone
 from node.config.config import ConfigError
 
@@ -110,14 +109,7 @@ async def _refuse_data_loss(rolling: RollingRestart, views: Views) -> None:
 
 
 async def _change(rolling: RollingRestart, record: ClusterRecord, force: bool, views: Views) -> None:
-    assert record.launcher is not None
-    send_signal(record.launcher, ENABLE_CLUSTER)
-    with trio.move_on_after(LAUNCHER_S):
-        while rolling.record.plain:  # noqa: ASYNC110 (another process writes it)
-            await trio.sleep(POLL_INTERVAL_S / 4)
-    if rolling.record.plain:  # the next launcher would start the nodes without cluster mode again
-        raise Failed("the launcher cannot record the change: see its log, and whether the disk is full")
-
+    await enable_cluster_mode(rolling.directory)
     while waiting := [view for view in views.values() if view.plain]:
         await _refuse_other_databases(record)
         view = min(waiting, key=lambda each: each.role == "primary")
@@ -181,12 +173,8 @@ async def _refuse_other_databases(record: ClusterRecord) -> None:
         address = plan.address_of(port)
         try:
             found = parse_info(await call(address, "INFO", "keyspace"), address)
-            match await call(address, "CONFIG", "GET", "cluster-databases"):
-                case [_, bytes() as value]:
-                    count = int(value)
-                case _:  # an older version
-                    count = 1
-        except (NoAnswer, BadView) as error:
+            count = int((await parameters(address, "cluster-databases"))["cluster-databases"])
+        except (NoAnswer, BadView, Failed) as error:
             unanswered.append(f"cannot list the databases of node-{port}: {error}")
             continue  # the keys of another node may be the reason
 

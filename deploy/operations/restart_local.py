@@ -35,22 +35,17 @@ from deploy.local.access.user_edits import UserEdits
 from deploy.local.adoption import Adopted
 from deploy.local.child import log_path
 from deploy.local.interrupts import until_interrupted
+from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.owner.edits import belongs_in_file
 from deploy.local.owner.rolling_edits import RollingEdits
-from deploy.local.plan import MEMCACHED, OWN_TO_EACH, PlanError, ProcessPlan, last_settings
-from deploy.local.ports import SHARED_PARAMETERS, PortTaken, check_shared_ports
-from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
+from deploy.local.plan import OWN_TO_EACH, ClusterKind, PlanError, ProcessPlan
+from deploy.local.ports import FOR_CLIENTS, PortTaken, check_ports, ports_of
+from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.proxy_port import refuse_other_layout
-from deploy.local.record import (
-    ClusterRecord,
-    RecordError,
-    WantedNodes,
-    existing_record,
-    write_wanted,
-)
-from deploy.local.resizing import RESIZE, answering_port
-from deploy.local.shared_settings import by_key, key_of, with_changes
+from deploy.local.record import ClusterRecord, RecordError, existing_record
+from deploy.local.resizing import answering_port
+from deploy.local.shared_settings import by_key, canonical, key_of, with_changes
 from deploy.local.spawn import last_line
 from deploy.local.supervision import BACKOFF_MOST_MS
 from deploy.operations.disk_space import check_disk
@@ -58,9 +53,7 @@ from deploy.operations.restart_memory import check_memory
 from deploy.operations.rolling import (
     END_S,
     ORDER,
-    POLL_S,
     Unhealthy,
-    canonical,
     describe_changes,
     is_in_sync,
     overridden,
@@ -82,7 +75,6 @@ NEEDS_LOGIN: Final = (
     "the members need a login of their own for that, which they get at a start: run grapevine down, and"
     " grapevine up with this setting"
 )
-LAUNCHER_S: Final = 10.0
 PATIENCE_S: Final = 5.0  # for troubles to pass by themselves, before they are borne
 REVIVE_S: Final = 2.5 * BACKOFF_MOST_MS / 1000  # for the launcher to start a dead process again
 
@@ -162,20 +154,16 @@ class RollingRestart:
     """
 
     def __init__(self, directory: Path, reporter: Reporter, named: Sequence[str] = ()) -> None:
-        self._directory = directory
-        self._named = last_settings(named).keys()
+        self.directory = directory
+        self._named = by_key(named).keys()
         self._reporter = reporter
-        record = self.record
-        if record.launcher is None or not is_alive(record.launcher):
-            raise Failed(
-                f"no launcher supervises the cluster in {directory}: start it with grapevine up --dir"
-                f" {directory}"
-            )
-        if any(word.startswith("--no-re") for word in command_line(record.launcher.pid)):
+        record = supervised_record(directory)
+        if not restarts_processes(record):
             raise Failed("the cluster runs with --no-restart: a stopped process would not restart")
-        if record.engine == MEMCACHED:
+        if record.kind is ClusterKind.MEMCACHED:
             raise Failed("memcached nodes have no replicas to take over: use grapevine down and grapevine up")
         enter_own(directory, record.settings)
+        assert record.launcher is not None
         self._launcher = record.launcher
         self._plan = record.plan(directory)
         self._processes = {self._plan.address_of(each.port): each for each in self._plan.processes()}
@@ -187,14 +175,14 @@ class RollingRestart:
     @property
     def record(self) -> ClusterRecord:
         """The launcher's latest record of the cluster."""
-        return existing_record(self._directory)
+        return existing_record(self.directory)
 
     def _changes(self, settings: Sequence[str]) -> list[str]:
         """The settings that give a parameter another value than the launcher does now, or were named."""
-        before = last_settings(self.record.settings)
+        before = by_key(self.record.settings)
         return [
             f"{name}={value}"
-            for name, value in last_settings(settings).items()
+            for name, value in by_key(settings).items()
             if before.get(name) != value or name in self._named
         ]
 
@@ -207,7 +195,7 @@ class RollingRestart:
         self._edits = edits
         self._conf = conf
 
-        config = shared_config(self._directory, settings)
+        config = shared_config(self.directory, settings)
         password = config.text("requirepass")
         if edits.has_new_password and password and self._shares_login(settings):
             node = self._plan.address_of(await answering_port(self._plan))
@@ -215,31 +203,31 @@ class RollingRestart:
                 raise Failed(f"requirepass: {NEEDS_LOGIN}")
 
     def _shares_login(self, settings: Sequence[str]) -> bool:
-        return shared_config(self._directory, settings).text("masteruser") in ("", "default")
+        return shared_config(self.directory, settings).text("masteruser") in ("", "default")
 
     async def refuse_taken_ports(self, settings: tuple[str, ...]) -> None:
         """Raises PortTaken if these settings would make the routers share another program's port."""
         plan = replace(self._plan, settings=settings)
         if not plan.own_ports:  # a lone router fails to bind it
             return
-        before = shared_config(self._directory, self._plan.settings)
-        held = {*(plan.endpoints.ports() if plan.endpoints else ()), *map(before.integer, SHARED_PARAMETERS)}
+
+        held = ports_of(self._plan)
         routers = await observe_all(plan.address_of(each.port) for each in plan.router_processes())
         for view in routers.values():  # after an interruption, some still have earlier settings
             values = {} if isinstance(view, str) else await own_parameters(view)
-            held.update(int(values.get(name, 0)) for name in SHARED_PARAMETERS)
-        check_shared_ports(plan, held)
+            held.update(int(values.get(name, 0)) for name in (*FOR_CLIENTS, "http-port"))
+        await check_ports(plan, [each.name for each in plan.nodes()], held)
 
     async def check_room(self, settings: Sequence[str], *, force: bool) -> None:
         """Raises Failed if the new processes would lack room. With `force`, it only warns."""
         members = await observe_all(self._names, TIMEOUT_MS)
         views = [each for each in members.values() if isinstance(each, NodeView)]
-        then = shared_config(self._directory, settings)
+        then = shared_config(self.directory, settings)
 
         nodes = {self._processes[each.address]: each for each in views if each.role != "router"}
         try:
             warnings = [
-                await check_memory(views, self._launcher, self._directory, then, force=force),
+                await check_memory(views, self._launcher, self.directory, then, force=force),
                 await check_disk(self._plan, nodes, force=force),
             ]
         except Failed:  # it offers --force, which would accept this greater loss too
@@ -439,7 +427,7 @@ class RollingRestart:
             settings: those of the next processes; None for the launcher's.
         """
         settings = self.record.settings if settings is None else settings
-        then = shared_config(self._directory, settings).shown()
+        then = shared_config(self.directory, settings).shown()
         able = [
             each
             for each in views.values()
@@ -456,20 +444,10 @@ class RollingRestart:
     async def _use(self, settings: tuple[str, ...]) -> None:
         """Makes the launcher start processes with these settings."""
         plan = self._plan
-        if settings == self.record.settings:
-            return
-        write_wanted(
-            self._directory, WantedNodes(plan.shards, plan.replicas, tuple(plan.node_ports), settings)
-        )
-        send_signal(self._launcher, RESIZE)
-        deadline_s = trio.current_time() + LAUNCHER_S
-        while self.record.settings != settings:
-            if trio.current_time() > deadline_s:
-                raise Failed(
-                    "the launcher does not accept new parameters; if it runs an older version, replace it:"
-                    f" kill -9 {self._launcher.pid}, then grapevine up --detach --dir {self._directory}"
-                )
-            await trio.sleep(POLL_S / 4)
+        if settings != self.record.settings:
+            await reshape(
+                self.directory, WantedNodes(plan.shards, plan.replicas, tuple(plan.node_ports), settings)
+            )
 
 
 def _is_led(replica: NodeView, views: Mapping[Address, NodeView]) -> bool:

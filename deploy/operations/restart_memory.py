@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -27,7 +27,7 @@ from deploy.operations.stopping import finds_data_again
 from node.memory.budget import SLACK_BYTES_MAX
 from node.memory.cgroup import Cgroup
 from node.memory.guests import added_bytes, is_command, private_bytes
-from node.version import GRAPEVINE_VERSION, is_at_least
+from node.version import GRAPEVINE_VERSION
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
 
 VERSION_BYTES: Final = 3 << 19  # by which a process of a new version may be larger
 SAVE_BYTES: Final = 4 << 20  # for a while, as a node stops and loads
-GUEST_ROOM_SINCE: Final = (0, 11)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,14 +58,12 @@ class Situation:
 
     def fits_rolling(self) -> bool:
         """Whether a rolling restart costs nothing. One that adds no memory always passes."""
-        if self._rolling_growth_bytes() <= 0 and self.has_guest_room():
+        if self._rolling_growth_bytes() <= 0:
             return True
 
-        return all(
-            each.fits(self.limit_bytes)
-            and each.total_bytes + min(self.command_bytes, each.guest_room_bytes) < self.limit_bytes
-            for each in self._rolling()
-        )
+        after = self._rolling()
+        needed_bytes = after.total_bytes + min(self.command_bytes, after.guest_room_bytes)
+        return after.fits(self.limit_bytes) and needed_bytes < self.limit_bytes
 
     def fits_cold(self) -> bool:
         """Whether the data fits after a stop and a start, which forks all processes."""
@@ -74,18 +71,15 @@ class Situation:
         more_bytes = member_bytes(count, count) - member_bytes(count, self.forked_count)
         if self.forking is Forking.NONE:
             more_bytes += LAUNCHER_BYTES - LONE_LAUNCHER_BYTES
-        if not self.has_guest_room():  # the processes of later versions are no smaller than ours
-            more_bytes += (self._old_count() + 2) * VERSION_BYTES  # the launcher and its fork server, too
-            more_bytes += SLACK_BYTES_MAX  # that version has no dump, so the start writes the first
         return self.now.plus(more_bytes).fits(self.limit_bytes)
 
     def enough_bytes(self) -> int:
         """A limit at which the rolling restart fits."""
-        return max(self.limit_bytes + HEADROOM_BYTES, *(each.enough_bytes() for each in self._rolling()))
+        return max(self.limit_bytes + HEADROOM_BYTES, self._rolling().enough_bytes())
 
     def shortage(self) -> str:
         """The figures of a rolling restart that does not fit."""
-        lack_bytes = max(-each.free_bytes(self.limit_bytes) for each in self._rolling())
+        lack_bytes = -self._rolling().free_bytes(self.limit_bytes)
         is_same_code = self.forking is Forking.CURRENT
         cause = (
             "the old version, which --fork brings back, takes" if is_same_code else "the new processes take"
@@ -97,19 +91,13 @@ class Situation:
             f" for a command. The nodes would {harm(evicts=self.evicts)}"
         )
 
-    def _rolling(self) -> list[Footprint]:
-        """As the new nodes will count, and the old ones if they take a command's memory from the keys."""
-        after = self.now.plus(self._rolling_growth_bytes() + SAVE_BYTES)
-        if self.has_guest_room():
-            return [after]
-
-        by_old = replace(after.plus(self.command_bytes), guest_room_bytes=0)
-        return [by_old] if self.forking is Forking.CURRENT else [by_old, after]
+    def _rolling(self) -> Footprint:
+        return self.now.plus(self._rolling_growth_bytes() + SAVE_BYTES)
 
     def _rolling_growth_bytes(self) -> int:
         if self.forking is Forking.CURRENT:
             # The old code comes back, and a full cache of 0.11 evicts for the saves of its own restart.
-            return SLACK_BYTES_MAX if self.evicts and self._old_count() and self.has_guest_room() else 0
+            return SLACK_BYTES_MAX if self.evicts and self._old_count() else 0
 
         count = len(self.versions)
         unshared_bytes = member_bytes(count, 0) - member_bytes(count, self.forked_count)
@@ -117,10 +105,6 @@ class Situation:
 
     def _old_count(self) -> int:
         return sum(each != GRAPEVINE_VERSION for each in self.versions)
-
-    def has_guest_room(self) -> bool:
-        """Whether the running nodes keep room for a command."""
-        return all(is_at_least(each, GUEST_ROOM_SINCE) for each in self.versions)
 
 
 async def check_memory(
@@ -146,8 +130,7 @@ async def check_memory(
         remedy += ". Or first lower maxmemory with grapevine config set"
     are_saved = [await finds_data_again(each.address, then.shown()) for each in views if each.owned]
     if found.fits_cold() and all(are_saved):
-        # Older nodes would evict keys for the memory of `grapevine down`.
-        stop = f"grapevine down --dir {directory}" if found.has_guest_room() else f"kill {launcher.pid}"
+        stop = f"grapevine down --dir {directory}"
         remedy += f". Or stop the cluster with {stop} and start it again, which fits into this limit"
     raise Failed(f"{found.shortage()}. Nothing was restarted. {remedy}. --force accepts the shortage")
 

@@ -18,8 +18,7 @@ from client.inspection.member_health import ProblemKind, disk_failure
 from client.inspection.node_view import NodeView, observe_all
 from client.settings import settings_at, values_at
 from client.topology import Address, parse_info
-from deploy.local.plan import last_settings
-from node.config.parameter_kinds import BadValue
+from deploy.local.shared_settings import canonical
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
 POLL_S: Final = 0.2
@@ -136,16 +135,6 @@ async def overridden(address: Address, changes: Sequence[str]) -> list[str]:
         for name, value in sorted((await settings_at(address)).items())
         if given.get(name, value) != value
     ]
-
-
-def canonical(settings: Sequence[str]) -> dict[str, str]:
-    """The valid ones of these `name=value`, with names and values as CONFIG GET shows them."""
-    found = {}
-    for name, text in last_settings(settings).items():
-        if (row := BY_ANY_NAME.get(name)) is not None:
-            with suppress(BadValue):
-                found[row.name] = row.kind.show(row.kind.parse(text, row.default))
-    return found
 
 
 def is_loading(view: NodeView | str) -> bool:

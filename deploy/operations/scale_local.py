@@ -38,17 +38,10 @@ from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import ca_file
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
+from deploy.local.orders import WantedNodes, reshape, supervised_record
 from deploy.local.own_members import refuse_neighbours
-from deploy.local.plan import MEMCACHED, PORT_MAX, ClusterPlan, ProcessPlan, last_settings
-from deploy.local.processes import is_alive, send_signal
-from deploy.local.record import (
-    ClusterRecord,
-    RecordError,
-    WantedNodes,
-    existing_record,
-    read_record,
-    write_wanted,
-)
+from deploy.local.plan import PORT_MAX, ClusterKind, ClusterPlan, ProcessPlan
+from deploy.local.record import ClusterRecord, RecordError, existing_record, read_record
 from deploy.local.reshaping import (
     ScaleStep,
     dead_nodes,
@@ -58,7 +51,7 @@ from deploy.local.reshaping import (
     nodes_of,
     shape_of,
 )
-from deploy.local.resizing import RESIZE, answering_port
+from deploy.local.resizing import answering_port
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import check_copies, room_warning, see, show_moves
@@ -76,7 +69,6 @@ ORDER_MS: Final = 15_000  # timeout of a command that needs a vote
 POLL_INTERVAL_S: Final = 0.2
 STALL_TIMEOUT_S: Final = 60.0  # the longest wait without progress; a replica's full sync has no limit
 FULL_TIMEOUT_S: Final = 10.0  # the same while a full shard refuses slots
-LAUNCHER_S: Final = 45.0  # time for the launcher to stop nodes, which flush their data first
 
 
 def scale(
@@ -265,7 +257,7 @@ async def _until_formed(directory: Path, reporter: InteractiveReporter, stop: tr
     """A new cluster serves, and so passes a container's health check, before its replicas are ready."""
     while not stop.is_set():
         record = read_record(directory)
-        if record is None or record.formed or record.launcher is None or not is_alive(record.launcher):
+        if record is None or record.formed or not record.is_supervised():
             return
         reporter.progress("waiting for the cluster to finish its start")
         await trio.sleep(POLL_INTERVAL_S)
@@ -277,22 +269,12 @@ def scalable(directory: Path) -> ClusterRecord:
     Raises:
         Failed, RecordError: it cannot be scaled; the text gives the reason.
     """
-    record = existing_record(directory)
-    if record.engine == MEMCACHED:
+    if existing_record(directory).kind is ClusterKind.MEMCACHED:
         raise Failed(
             "memcached nodes are independent of each other: change their number with --nodes"
             " (docs/use/memcached.md)"
         )
-    if record.launcher is None or not is_alive(record.launcher) or not record.formed:
-        raise Failed(
-            f"no launcher supervises the cluster in {directory}: start it with grapevine up --dir {directory}"
-        )
-    if '"ports"' not in (directory / "cluster.json").read_text():
-        raise Failed(
-            "the launcher of this cluster runs an older version: stop the cluster (grapevine down) and"
-            " start it again"
-        )
-    return record
+    return supervised_record(directory)
 
 
 @contextlib.contextmanager
@@ -487,26 +469,16 @@ class _Scaling:
 
 async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
     """Makes the launcher supervise exactly the nodes at these ports. Raises Failed or RecordError."""
-    wanted = WantedNodes(shape.shards, shape.replicas, tuple(ports))
-    record = existing_record(directory)
-    launcher, plan = record.launcher, record.plan(directory)
-    then = replace(plan, ports=wanted.ports)
+    plan = existing_record(directory).plan(directory)
+    then = replace(plan, ports=tuple(ports))
     try:
         if ca_file(directory).exists() and len(then.certified_hosts) > len(plan.certified_hosts):
             from deploy.local.access.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
 
-            certify_cluster(then, shared_config(directory, plan.settings))
-        write_wanted(directory, wanted)
+            certify_cluster(then, plan.config())
+        await reshape(directory, WantedNodes(shape.shards, shape.replicas, then.ports))
     except OSError as error:
         raise Failed(f"cannot write to {directory}: {error.strerror}") from None
-    if launcher is None or not send_signal(launcher, RESIZE):
-        raise Failed(f"the launcher of the cluster has exited: grapevine up --dir {directory}")
-    deadline = trio.current_time() + LAUNCHER_S
-    while (record := existing_record(directory)).ports != wanted.ports or record.shards != wanted.shards:
-        if trio.current_time() > deadline:
-            log = directory / "launcher.log"
-            raise Failed(f"the launcher did not change its nodes within {LAUNCHER_S:.0f} s: see {log}")
-        await trio.sleep(POLL_INTERVAL_S / 4)
 
 
 def _has_to_save(view: NodeView) -> bool:
@@ -527,7 +499,7 @@ def ports_for_new_nodes(plan: ClusterPlan, count: int) -> list[int]:
     Raises:
         Failed: too few ports are free.
     """
-    pages = int(last_settings(plan.settings).get("http-port", 0))
+    pages = int(plan.values.get("http-port", 0))
     first = plan.port + bool(plan.host)  # with --host, the first address is reserved for a router
     found: list[int] = []
     for port in range(first, PORT_MAX - BUS_OFFSET + 1):

@@ -18,18 +18,9 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply
 from deploy.local.access.own_login import enter_own
-from deploy.local.plan import (
-    MEMCACHED,
-    SHARDS_MAX,
-    ClusterPlan,
-    memcached_nodes,
-)
-from deploy.local.processes import is_alive
-from deploy.local.record import (
-    RecordError,
-    existing_record,
-    read_record,
-)
+from deploy.local.orders import supervised_record
+from deploy.local.plan import SHARDS_MAX, ClusterKind, ClusterPlan, memcached_nodes
+from deploy.local.record import RecordError, existing_record, read_record
 from deploy.operations.scale_local import ports_for_new_nodes, resize, scaling_alone
 from deploy.operations.scale_memory import check_new_processes
 from gossip.shape import Shape
@@ -48,7 +39,7 @@ def has_memcached_nodes(directory: Path) -> bool:
     """Whether the directory holds a cluster of memcached nodes."""
     with suppress(RecordError):
         record = read_record(directory)
-        return record is not None and record.engine == MEMCACHED
+        return record is not None and record.kind is ClusterKind.MEMCACHED
     return False
 
 
@@ -78,13 +69,10 @@ def _scale(
     wanted = len(ports) if count is None else count
     if not 1 <= wanted <= SHARDS_MAX:
         raise Failed(f"--nodes {wanted}: choose 1 to {SHARDS_MAX}")
-    if record.launcher is None or not is_alive(record.launcher):
-        raise Failed(f"no launcher supervises {directory}: start it with grapevine up --dir {directory}")
+    supervised_record(directory)
     if wanted == len(ports):
         reporter.note(f"there are {wanted} nodes already")
         return
-    if not record.formed:  # its launcher would drop the request
-        raise Failed(f"the cluster in {directory} is still starting: try again when it is ready")
     enter_own(directory, record.settings)
     if wanted < len(ports):
         then = _fewer(ports, wanted, ending)

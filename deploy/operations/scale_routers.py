@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -22,25 +23,23 @@ from client.text import many
 from client.topology import Address, parse_address
 from deploy.local.access.own_login import enter_own
 from deploy.local.child import log_path
+from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.own_ports import candidate_ports, own_ports_for, router_count
 from deploy.local.plan import ClusterPlan, PlanError, check_router_count
-from deploy.local.ports import PortTaken
-from deploy.local.processes import command_line, is_alive, send_signal
-from deploy.local.record import ClusterRecord, RecordError, WantedNodes, existing_record, write_wanted
-from deploy.local.resizing import RESIZE, answering_port
+from deploy.local.ports import PortTaken, check_ports
+from deploy.local.record import RecordError, existing_record
+from deploy.local.resizing import answering_port
 from deploy.local.spawn import last_line
 from deploy.operations.rolling import HEALTHY_S, POLL_S
 from deploy.operations.scale_local import scaling_alone
 from deploy.operations.scale_memory import check_new_processes
 from node.config.config import ConfigError
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
 
 FORGET_MS: Final = 15_000  # the voters decide it
-SINCE: Final = (0, 10)
 
 
 def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_run: bool) -> int:
@@ -57,15 +56,20 @@ def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_run: b
 
 async def _scale(directory: Path, count: int, reporter: Reporter, dry_run: bool) -> None:
     record = existing_record(directory)
-    own_ports, before = own_ports_for(record, count), router_count(record)
-    restarts = count > 1 and not record.own_ports
-    _check_launcher(directory, record, restarts=restarts)
-    enter_own(directory, record.settings)
     plan = record.plan(directory)
+    own_ports, before = own_ports_for(plan, count), router_count(record)
+    restarts = count > 1 and not record.own_ports
+    if not restarts_processes(supervised_record(directory)) and restarts:
+        raise Failed(
+            "the cluster runs with --no-restart, so its ports would close while the router restarts: use"
+            " grapevine down, and up --routers"
+        )
+
+    enter_own(directory, record.settings)
     await refuse_neighbours(plan)
     node = plan.address_of(await answering_port(plan))
     if count > before:
-        await _check_versions(node)
+        await check_ports(replace(plan, own_ports=own_ports), [each.name for each in plan.processes()])
         await check_new_processes(plan, count - before)
     if count != before:
         also = ". The first one restarts, so its clients connect again" if restarts else ""
@@ -75,52 +79,14 @@ async def _scale(directory: Path, count: int, reporter: Reporter, dry_run: bool)
         return
 
     if count != before:
-        await _ask_launcher(directory, record, own_ports)
+        await reshape(
+            directory, WantedNodes(plan.shards, plan.replicas, tuple(plan.node_ports), None, own_ports)
+        )
         plan = existing_record(directory).plan(directory)
     reporter.progress("waiting for the routers")
     await _wait_for_routers(plan)
     await _forget_former(plan, record.own_ports, node)
     reporter.note(f"port {record.router_port} has {many(count, 'router')}")
-
-
-def _check_launcher(directory: Path, record: ClusterRecord, *, restarts: bool) -> None:
-    if record.launcher is None or not is_alive(record.launcher):
-        raise Failed(f"no launcher supervises {directory}: start it with grapevine up --dir {directory}")
-    if not record.formed:  # its launcher would drop the request
-        raise Failed(f"the cluster in {directory} is still starting: try again when it is ready")
-    if restarts and any(word.startswith("--no-re") for word in command_line(record.launcher.pid)):
-        raise Failed(
-            "the cluster runs with --no-restart, so its ports would close while the router restarts: use"
-            " grapevine down, and up --routers"
-        )
-
-
-async def _check_versions(address: Address) -> None:
-    """An older member would choose the further routers as voters."""
-    for at, view in (await members_at(address)).items():
-        if isinstance(view, NodeView) and not is_at_least(view.version, SINCE):
-            raise Failed(f"{at} runs version {view.version}, and several routers need 0.10: upgrade first")
-
-
-async def _ask_launcher(directory: Path, record: ClusterRecord, own_ports: tuple[int, ...]) -> None:
-    """Returns when it supervises these routers."""
-    assert record.launcher is not None
-    ports = tuple(record.plan(directory).node_ports)
-    write_wanted(directory, WantedNodes(record.shards, record.replicas, ports, own_ports=own_ports))
-    send_signal(record.launcher, RESIZE)
-    seen, deadline_s = record.own_ports, trio.current_time() + HEALTHY_S
-    while (now := existing_record(directory).own_ports) != own_ports:
-        if now != seen:
-            seen, deadline_s = now, trio.current_time() + HEALTHY_S
-        if not is_alive(record.launcher):
-            raise Failed(f"the launcher of the cluster has exited: grapevine up --dir {directory}")
-        if trio.current_time() > deadline_s:
-            raise Failed(
-                f"the launcher has not changed its routers: see {directory / 'launcher.log'}. If it runs an"
-                f" older version, replace it: kill -9 {record.launcher.pid}, then grapevine up --detach --dir"
-                f" {directory}"
-            )
-        await trio.sleep(POLL_S / 4)
 
 
 async def _wait_for_routers(plan: ClusterPlan) -> None:

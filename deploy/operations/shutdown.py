@@ -26,15 +26,15 @@ from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher
 from deploy.local.life import Stage
+from deploy.local.orders import stop
 from deploy.local.plan import ProcessPlan
 from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
-from deploy.local.refused_stop import describe_refusal, find_unable_primary, mark_forced, present_attempt
+from deploy.local.refused_stop import describe_refusal, find_unable_primary
 from deploy.local.report import Reporter
 from deploy.local.supervision import TERMINATE_MS
 from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
 from node.config.config import ConfigError
-from node.lifecycle.stop_mark import is_stopping
 
 # The launcher stops three groups in turn, and each may take TERMINATE_MS before it is killed.
 LAUNCHER_MS: Final = 3 * TERMINATE_MS + 12_000
@@ -124,17 +124,23 @@ class _SaveWatch:
         self._plan = last_save.plan
         self._force = force
         self._progress = SaveProgress()
-        self._attempt = 0  # the launcher's number for this stop; 0 if it would not call it off
+        self._may_be_called_off = False
 
     async def stop_launcher(self, launcher: ProcessKey) -> bool:
         """Has the launcher stop the cluster. Returns whether it has exited."""
-        directory = self._plan.directory
-        with mark_forced(directory) if self._force else contextlib.nullcontext():
-            self._attempt = present_attempt(directory)
-            if not is_stopping(directory):  # a second signal would make a launcher before 0.11 kill the nodes
-                send_signal(launcher, signal.SIGTERM)
+
+        async def order_stop() -> None:
+            await stop(self._plan.directory, launcher, force=self._force)
+            self.refusal = describe_refusal(self._plan.directory)
+            nursery.cancel_scope.cancel("the launcher has called the stop off")
+
+        has_exited = False
+        self._may_be_called_off = not self._force
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(order_stop)
             has_exited = await self.during(Adopted(launcher).wait)
-        self._attempt = 0
+            nursery.cancel_scope.cancel("the launcher has had its time")
+        self._may_be_called_off = False
         return has_exited
 
     async def during(self, stopping: Callable[[], Awaitable[object]]) -> bool:
@@ -149,10 +155,6 @@ class _SaveWatch:
     async def _watch(self, limit: trio.CancelScope) -> None:
         while True:
             await trio.sleep(POLL_INTERVAL_S)
-            if present_attempt(self._plan.directory) > max(1, self._attempt):
-                self.refusal = describe_refusal(self._plan.directory)
-                limit.cancel("the launcher has called the stop off")
-                return
             if is_writing_dump(self._plan.directory):
                 limit.deadline = trio.current_time() + LAUNCHER_MS / 1000
             async with trio.open_nursery() as nursery:
@@ -162,7 +164,7 @@ class _SaveWatch:
     async def _poll(self, process: ProcessPlan, limit: trio.CancelScope) -> None:
         address, last_save = self._plan.address_of(process.port), self._last_save
         unsaved = await last_save.unsaved(process)
-        if unsaved is Unsaved.REFUSED and self._attempt and not self._force:
+        if unsaved is Unsaved.REFUSED and self._may_be_called_off:
             return  # that may be left from an earlier stop, and the launcher finds out
         if unsaved is Unsaved.REFUSED:  # the disk may have free space by now
             await stop_again(address)

@@ -46,7 +46,6 @@ from deploy.local.access.password import (
     make_password,
     password_file,
     read_password,
-    shared_config,
 )
 from deploy.local.access.secret_settings import hide_typed_secrets
 from deploy.local.access.tls_files import ca_file, tls_directory
@@ -56,7 +55,7 @@ from deploy.local.adoption import find_running
 from deploy.local.child import Spawner
 from deploy.local.companion import Companion
 from deploy.local.detaching import run_detached
-from deploy.local.drop_in import is_drop_in, port_of_redis, with_preset
+from deploy.local.drop_in import port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.first_start import forget_members, origin_of, set_states_aside, was_opened
 from deploy.local.fork_server import ForkServer
@@ -68,13 +67,7 @@ from deploy.local.node_directory import clear_directory, has_data, set_aside
 from deploy.local.own_ports import with_free_own_ports, with_routers
 from deploy.local.owner.followed_conf import FollowedConf
 from deploy.local.owner.service_files import service_files
-from deploy.local.plan import (
-    MEMCACHED,
-    ClusterPlan,
-    PlanError,
-    last_settings,
-    proxy_port_in,
-)
+from deploy.local.plan import ClusterKind, ClusterPlan, PlanError, proxy_port_in
 from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports, has_running_router
 from deploy.local.processes import ProcessKey, identify, is_alive
 from deploy.local.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
@@ -88,7 +81,7 @@ from deploy.local.record import (
 )
 from deploy.local.report import Reporter
 from deploy.local.service_manager import ServiceManager
-from deploy.local.shared_settings import USER, key_of, with_changes
+from deploy.local.shared_settings import USER, by_key, canonical, key_of, with_changes
 from deploy.local.wanted_cluster import (
     ANY_PORT,
     NO_ROUTER,
@@ -98,7 +91,7 @@ from deploy.local.wanted_cluster import (
     with_free_ports,
 )
 from deploy.operations.disk_space import start_warnings
-from deploy.operations.rolling import canonical, overridden
+from deploy.operations.rolling import overridden
 from deploy.operations.start_memory import check_processes, why_data_is_short, why_no_replica
 from node.config.config import Config, ConfigError, StartError
 from node.network.listeners import addresses_for_members, addresses_to_bind
@@ -267,7 +260,9 @@ class _Start:
 
     def _check_first_start(self, known: ClusterRecord) -> None:
         """A drop-in's router starts once the data is loaded. Nodes without it would be served empty."""
-        lacks_router = is_drop_in(known.settings) and f"router-{known.router_port}" not in self._running
+        lacks_router = (
+            known.kind is ClusterKind.DROP_IN and f"router-{known.router_port}" not in self._running
+        )
         if lacks_router and not was_opened(known.plan(self._directory)):
             raise UpError(
                 f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
@@ -316,8 +311,10 @@ class _Start:
         if known is None:
             record = with_room_to_spread(record)
         if not has_running_router(record.plan(self._directory), running):
-            record = with_proxy_port(record, self._options.settings, is_new=known is None, any_port=any_port)
-            record = with_free_own_ports(record)
+            record = with_proxy_port(
+                record, self._directory, self._options.settings, is_new=known is None, any_port=any_port
+            )
+            record = with_free_own_ports(record, self._directory)
         record = with_routers(record, self._options.routers, self._directory, running)
         if known is not None and running:  # running processes keep their TLS setting
             record = replace(record, memcached_tls=known.memcached_tls)
@@ -335,7 +332,7 @@ class _Start:
         return replace(record, settings=settings)
 
     def _follow_users(self, plan: ClusterPlan) -> None:
-        if self._running or plan.engine == MEMCACHED:
+        if self._running or plan.kind is ClusterKind.MEMCACHED:
             return
         options = self._options
         before = None if self._known is None else self._known.settings
@@ -353,7 +350,7 @@ class _Start:
             return record
 
         plan = record.plan(self._directory)
-        config = shared_config(self._directory, plan.settings)
+        config = plan.config()
         if config.integer("memory-limit") == 0:  # the container may have swap
             return record
 
@@ -389,7 +386,7 @@ class _Start:
 
     def _check(self, plan: ClusterPlan) -> Config:
         """Refuses invalid settings and taken ports before anything starts. Returns the shared settings."""
-        config = shared_config(self._directory, plan.settings)
+        config = plan.config()
         addresses_to_bind(config)  # refuses a `bind` without any address of this machine
         addresses_for_members(config)
         bind = config.text("bind")
@@ -433,7 +430,7 @@ class _Start:
         set_states_aside(known.plan(self._directory))
 
     def _note_unusual_ports(self, plan: ClusterPlan) -> None:
-        if self._names_only_node_port and is_drop_in(plan.settings):
+        if self._names_only_node_port and plan.kind is ClusterKind.DROP_IN:
             self._reporter.note(
                 f"--port {plan.port} is the first node's port. Clients stay at port {plan.router_port}:"
                 " --router-port moves them"
@@ -441,7 +438,9 @@ class _Start:
 
         known = self._known
         usual = ROUTER_PORT if known is None else known.router_port
-        follows_from_options = self._options.router_port or plan.plain or plan.host or plan.routers > 1
+        follows_from_options = (
+            self._options.router_port or plan.plain or plan.host or plan.kind is ClusterKind.THREADS
+        )
         if plan.router_port not in (NO_ROUTER, usual) and not follows_from_options:
             self._reporter.note(f"the router gets port {plan.router_port}, because {usual} is taken")
 
@@ -472,7 +471,7 @@ class _Start:
         known = self._known
         if note := make_bus_key(plan, config, None if known is None else known.plan(self._directory)):
             self._reporter.note(note)
-        if not options.auth or last_settings(plan.settings).get("requirepass"):
+        if not options.auth or plan.values.get("requirepass"):
             return None
         return WantedPassword(read_password(self._directory), self._has_made_password and known is not None)
 
@@ -503,10 +502,10 @@ class _Start:
     def _forget_failed_start(self, before: ClusterRecord) -> None:
         """Drops the shape of a cluster that has no client's data, and sets aside what it has loaded."""
         plan = before.plan(self._directory)
-        needs_empty_nodes = bool(self._options.restore) or is_drop_in(before.settings)
+        needs_empty_nodes = bool(self._options.restore) or before.kind is ClusterKind.DROP_IN
         forget_members(plan)
         for directory in map(plan.process_directory, plan.nodes()):
-            if needs_empty_nodes and has_data(directory, last_settings(before.settings)):
+            if needs_empty_nodes and has_data(directory, by_key(before.settings)):
                 aside = set_aside(directory)
                 assert aside is not None
                 for text in (

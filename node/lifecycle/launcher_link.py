@@ -1,12 +1,14 @@
-"""The connection on which a router asks its launcher to act on the whole server.
+"""The connection on which a router or a command asks a launcher to act on the whole cluster.
 
 Each message is a JSON list of words, and a connection carries one request, which begins with the router's
 login. The answer is empty, or has the text of an error. deploy/local/owner_requests.py serves them.
+A long message takes several packets, of which only the last is shorter than PACKET_BYTES.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import socket
 from pathlib import Path
 from typing import Final, Self
@@ -16,7 +18,7 @@ import trio
 from client.login import Login
 from node.network.kept_listeners import check_same_user, meeting_point
 
-MESSAGE_BYTES_MAX: Final = 1 << 16
+PACKET_BYTES: Final = 1 << 16
 
 
 def launcher_address(cluster_directory: Path) -> str:
@@ -27,16 +29,17 @@ def launcher_address(cluster_directory: Path) -> str:
 class LauncherLink:
     """Either end of such a connection. All methods raise OSError."""
 
-    def __init__(self, sock: socket.socket) -> None:
-        """Uses a copy of the socket, unless another user's process is at its other end."""
-        check_same_user(sock)
+    def __init__(self, sock: socket.socket, other_uid: int = 0) -> None:
+        """Uses a copy of the socket, if a process of our user or of `other_uid` is at its other end."""
+        check_same_user(sock, other_uid)
         self._socket = trio.socket.from_stdlib_socket(sock.dup())
 
     @classmethod
     def connect(cls, cluster_directory: Path) -> Self:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK) as sock:
             sock.connect(launcher_address(cluster_directory))
-            return cls(sock)
+            # Root may act for the launcher's user, who has written that file.
+            return cls(sock, os.geteuid() or (cluster_directory / "cluster.json").stat().st_uid)
 
     async def ask(self, login: Login, *words: str) -> list[str]:
         """Sends the request, and returns the answer. `login`: the router's at the nodes."""
@@ -44,10 +47,17 @@ class LauncherLink:
         return await self.receive()
 
     async def send(self, *words: str) -> None:
-        await self._socket.send(json.dumps(words).encode())
+        message = json.dumps(words).encode()
+        if len(message) % PACKET_BYTES == 0:
+            message += b" "
+        for start in range(0, len(message), PACKET_BYTES):
+            await self._socket.send(message[start : start + PACKET_BYTES])
 
     async def receive(self) -> list[str]:
-        message = await self._socket.recv(MESSAGE_BYTES_MAX)
+        message = packet = await self._socket.recv(PACKET_BYTES)
+        while len(packet) == PACKET_BYTES:
+            message += (packet := await self._socket.recv(PACKET_BYTES))
+
         try:
             return [str(word) for word in json.loads(message)]
         except (ValueError, TypeError):

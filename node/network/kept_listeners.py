@@ -38,10 +38,10 @@ def meeting_point(cluster_directory: Path, name: str) -> str:
     return f"\0grapevine-listeners-{found.st_dev}-{found.st_ino}-{name}"
 
 
-def check_same_user(link: socket.socket) -> None:
-    """Raises PermissionError for another user's process. Anybody can reach or take an abstract address."""
+def check_same_user(link: socket.socket, *other_uids: int) -> None:
+    """Raises PermissionError for a stranger's process. Anybody can reach or take an abstract address."""
     _, uid, _ = _CREDENTIALS.unpack(link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
-    if uid != os.geteuid():
+    if uid not in (os.geteuid(), *other_uids):
         raise PermissionError(f"the other process belongs to user {uid}")
 
 

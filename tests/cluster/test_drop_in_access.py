@@ -8,9 +8,9 @@ import redis
 
 from client.login import MEMBER_USER, WAY_BACK_PREFIX
 from deploy.local.access.bus_key import bus_key_file
-from deploy.local.plan import last_settings
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
+from deploy.local.shared_settings import by_key
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
@@ -129,7 +129,7 @@ def test_no_client_learns_the_members_password(server, tmp_path):
     file = tmp_path / "users.acl"
     file.write_text("user exporter on >e +config|get\n")
     server.up(f"aclfile {file}")
-    secret = last_settings(existing_record(server.home).settings)["masterauth"]
+    secret = by_key(existing_record(server.home).settings)["masterauth"]
 
     assert secret not in server.ask("CONFIG GET *")
     for port in server.ports[:3]:

@@ -3,13 +3,13 @@
 import signal
 import subprocess
 from contextlib import closing
+from functools import partial
 
 import pytest
 import redis
 
 from chaos.launching import ServerProcess
 from deploy.local.processes import is_alive, send_signal
-from deploy.local.refused_stop import present_attempt
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.asking import ask, until
 from tests.cluster.local import grapevine
@@ -30,8 +30,10 @@ def disk(tmp_path):
 
 
 @pytest.fixture
-def server(disk):
+def server(disk, tmp_path):
     made = DropIn(disk)
+    made.log = tmp_path / "redis.log"  # beside the full disk
+    made.up = partial(made.up, f"logfile {made.log}")
     yield made
     (disk / "ballast").unlink(missing_ok=True)
     grapevine("down", "--force", "--dir", str(made.home))
@@ -41,12 +43,16 @@ def wait_for_misconf(port):
     wait_until(lambda: ask(port, "PING")[0].startswith("MISCONF"))
 
 
+def refusal_count(log):
+    return log.read_text().count("the stop is called off")
+
+
 def refuse_stop(server, number, names=("launcher",)):
-    attempt = wait_until(lambda: present_attempt(server.home))
+    before = refusal_count(server.log)
     processes = server.processes()
     for name in names:
         send_signal(processes[name], number)
-    wait_until(lambda: present_attempt(server.home) > attempt, within_s=60)
+    wait_until(lambda: refusal_count(server.log) > before, within_s=60)
 
 
 def pings_around_a_failed_save(port, disk):
@@ -159,7 +165,7 @@ def test_a_shutdown_that_fails_after_it_was_accepted_gets_an_error(server, disk)
 
     assert "Errors trying to SHUTDOWN" in server.ask("SHUTDOWN")
     until(server.port, "STRLEN a", [3_000_001])
-    assert present_attempt(server.home) == 2
+    assert refusal_count(server.log) == 1
 
     ballast.unlink()
     with pytest.raises(ConnectionError):
@@ -196,9 +202,9 @@ def test_a_stop_before_the_cluster_is_ready_is_called_off(server, tmp_path):
     launcher = ServerProcess("up", grapevine_argv(["up", "--dir", str(server.home)]), log)
     try:
         wait_until(lambda: "waiting for" in log.read_text(), within_s=60, describe=log.read_text)
-        assert not present_attempt(server.home)
+        assert "stop it" not in log.read_text()
         launcher.terminate()
-        wait_until(lambda: present_attempt(server.home) == 2, within_s=60, describe=log.read_text)
+        wait_until(lambda: refusal_count(log) == 1, within_s=60, describe=log.read_text)
         send_signal(replica, signal.SIGCONT)
         wait_until(lambda: "stop it" in log.read_text(), within_s=60, describe=log.read_text)
         until(server.port, "GET a", ["1"])

@@ -11,14 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from deploy.local.record import (
-    ClusterRecord,
-    WantedNodes,
-    read_record,
-    take_wanted,
-    write_record,
-    write_wanted,
-)
+from deploy.local.orders import write_wanted
+from deploy.local.record import ClusterRecord, read_record, write_record
 from gossip.state import (
     FORMAT_VERSION,
     STATE_FILE,
@@ -154,9 +148,8 @@ def test_the_launcher_and_scale_write_side_by_side(tmp_path):
 
     def scale():
         for number in range(100):
-            wanted = WantedNodes(number, 0, (7000,))
-            write_wanted(tmp_path, wanted)
-            assert take_wanted(tmp_path) == wanted
+            write_wanted(tmp_path, str(number))
+            assert (tmp_path / "cluster.wanted").read_text() == str(number)
 
     with ThreadPoolExecutor() as pool:
         for each in [pool.submit(launcher), pool.submit(scale)]:
@@ -183,7 +176,8 @@ def test_a_crash_between_two_names_does_not_spoil_the_file_that_counts(tmp_path:
 FILL = """
 import os, sys
 from pathlib import Path
-from deploy.local.record import ClusterRecord, WantedNodes, write_record, write_wanted
+from deploy.local.orders import write_wanted
+from deploy.local.record import ClusterRecord, write_record
 from gossip.state import StateDirectory
 place = Path(sys.argv[1])
 write_record(place, ClusterRecord(2, 0, 7000, 0))
@@ -198,7 +192,7 @@ with StateDirectory(place / "member") as state:
     for n in range(1, 20):
         state.save({"n": n})
     print(state.load())
-write_wanted(place, WantedNodes(1, 0, (7000,)))
+write_wanted(place, "{}")
 with StateDirectory(place / "member"):  # a second life begins on the full disk, too
     print("again")
 """

@@ -8,9 +8,8 @@ from contextlib import suppress
 
 from client.ports import LOCAL_HOST
 from client.topology import is_loopback
-from deploy.local.drop_in import is_drop_in
 from deploy.local.member_states import has_remote_members
-from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.local.plan import ClusterKind, ClusterPlan
 from node.config.config import Config
 
 
@@ -37,7 +36,7 @@ def member_bind_of(plan: ClusterPlan, config: Config) -> str:
     if chosen := config.text("member-bind"):
         return with_loopback(chosen)
 
-    hides_members = is_drop_in(plan.settings) or plan.engine == MEMCACHED or plan.routers > 1
+    hides_members = plan.kind is ClusterKind.DROP_IN or plan.kind.is_memcached
     if not hides_members or _is_only_local(config.text("bind")):
         return ""
     return "" if has_remote_members(plan) else LOCAL_HOST

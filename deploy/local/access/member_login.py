@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from client.login import MEMBER_USER, Login
 from deploy.local.access.password import shared_config
 from deploy.local.member_states import any_state_shows, decided_in, decided_users
-from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.local.plan import ClusterKind, ClusterPlan
 from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from node.acl.member_login import password_rule
@@ -44,7 +44,7 @@ def with_member_login(
     Raises:
         ConfigError: processes.conf is wrong.
     """
-    values = by_key(plan.settings)
+    values = plan.values
     user = values.get("masteruser")
     if user == MEMBER_USER:  # before 0.12 it could have a `user` line, which an aclfile does not bear
         return _without(plan.settings, *[USER + MEMBER_USER] * bool(values.get("aclfile"))), ""
@@ -55,7 +55,7 @@ def with_member_login(
     is_typed = user is not None and user != by_key(of_file).get("masteruser")
     if is_typed or shared_config(plan.directory).text("masteruser"):
         return plan.settings, ""
-    if plan.engine == MEMCACHED and DEFAULT_USER not in values:  # only the launcher logs in
+    if plan.kind is ClusterKind.MEMCACHED and DEFAULT_USER not in values:  # only the launcher logs in
         return unchanged, ""
 
     password = "" if is_new else _earlier_password(plan)
@@ -64,7 +64,7 @@ def with_member_login(
 
     password = password or secrets.token_hex(32)
     login = [f"masteruser={MEMBER_USER}", f"masterauth={password}"]
-    if plan.engine == MEMCACHED:  # only a cluster's members define that user themselves
+    if plan.kind is ClusterKind.MEMCACHED:  # only a cluster's members define that user themselves
         login.append(f"user={with_hashes(f'{MEMBER_USER} on >{password} ~* &* +@all')}")
     return (*_without(plan.settings, *LOGIN), *login), "" if LOGIN.isdisjoint(values) else IGNORED
 

@@ -24,8 +24,7 @@ from deploy.local.access.tls_lines import check_lines, check_shared_certificate
 from deploy.local.drop_in import port_of_redis
 from deploy.local.member_states import has_outside_members
 from deploy.local.plan import PlanError
-from deploy.local.ports import PortTaken
-from deploy.local.proxy_port import collides
+from deploy.local.ports import PortTaken, ports_of
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
 from node.config.tls_parameters import MEMBER_FILE
 
@@ -204,8 +203,7 @@ class OwnerTls:
                 raise PlanError(f"without a {MEMBER_FILE}, write 'tls-cluster yes' or 'port 0'")
 
         remedy = "write another port into redis.conf, or 'port 0' for TLS only"
-        node_ports = tuple(record.plan(self._directory).node_ports)  # else `collides` reserves one more
-        if port and collides(port, replace(record, ports=node_ports)):
+        if port in ports_of(record.plan(self._directory)):
             raise PlanError(f"port {port}: the cluster needs it for something else; {remedy}")
         if port and not can_bind(port, socket.SOCK_STREAM, record.host or LOCAL_HOST):
             raise PortTaken(f"port {port}, for clients without TLS, is taken: free it, or {remedy}")

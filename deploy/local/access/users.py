@@ -96,7 +96,7 @@ def keeps_out(rules: str) -> bool:
 
 def with_one_aclfile(plan: ClusterPlan) -> tuple[str, ...]:
     """The settings, with an absolute path if all processes find the aclfile in the current directory."""
-    name = by_key(plan.settings).get("aclfile", "")
+    name = plan.values.get("aclfile", "")
     has_own = any((plan.process_directory(each) / name).is_file() for each in plan.processes())
     if has_own or not Path(name).is_file():
         return plan.settings

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Final
 
 from deploy.local.access.owner_tls import OwnerTls
 from deploy.local.access.users import default_in
-from deploy.local.drop_in import is_drop_in, port_of_redis
+from deploy.local.drop_in import port_of_redis
 from deploy.local.member_states import decided_settings
 from deploy.local.owner.edits import default_of, describe_changes, follow_edits, overriding_keys
 from deploy.local.owner.hiding import Stored, hiding_warnings
 from deploy.local.owner.overrides import Overrides, Reset, read_overrides, write_overrides
+from deploy.local.plan import ClusterKind
 from deploy.local.proxy_port import refuse_other_layout
-from deploy.local.shared_settings import by_key, key_of, settings_of
+from deploy.local.shared_settings import by_key, canonical, key_of, settings_of
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
-from deploy.operations.rolling import canonical
 from deploy.operations.stopping import saves_at_stop
 from node.config.config import Config, ConfigError
 from node.config.redis_paths import with_absolute_paths
@@ -78,7 +78,7 @@ class FollowedConf:
         # The old and the new path of each moved file, for `take_back`.
         self._moves: list[tuple[Path, Path]] = []
 
-        is_for_drop_in = options.drop_in if known is None else is_drop_in(known.settings)
+        is_for_drop_in = options.drop_in if known is None else known.kind is ClusterKind.DROP_IN
         if is_for_drop_in and options.config_file is not None:
             self._follow_file(options.config_file, is_running=is_running)
         elif known is None or is_running:
@@ -181,12 +181,12 @@ class FollowedConf:
         has_snapshot = any((each / snapshot).is_file() for each in nodes)
 
         # A drop-in's nodes write a last snapshot even without `save` rules, for its dump.
-        ends_with_snapshot = is_drop_in(known.settings) or saves_at_stop(values | {"appendonly": "no"})
+        ends_with_snapshot = known.kind is ClusterKind.DROP_IN or saves_at_stop(values | {"appendonly": "no"})
         return Stored(
             has_snapshot=has_snapshot,
             has_log=any((each / folder / f"{log}.manifest").is_file() for each in nodes),
             is_snapshot_current=has_snapshot and ends_with_snapshot and not known.started,
-            skips_old_log=is_drop_in(known.settings),
+            skips_old_log=known.kind is ClusterKind.DROP_IN,
             follows_names=self._is_cold,
             appendonly=decided_settings(plan).get("appendonly", ""),
         )
@@ -241,7 +241,7 @@ class FollowedConf:
 def _renamed_files(
     before: ClusterPlan, plan: ClusterPlan, *, follows_names: bool
 ) -> Iterator[tuple[Path, Path]]:
-    if is_drop_in(before.settings) and (old_router := before.router()) and (router := plan.router()):
+    if before.kind is ClusterKind.DROP_IN and (old_router := before.router()) and (router := plan.router()):
         yield before.process_directory(old_router), plan.process_directory(router)
 
     for key in ("dbfilename", "appenddirname") if follows_names else ():

@@ -71,13 +71,13 @@ def write_settings(plan: ClusterPlan, changes: Sequence[str]) -> None:
 @contextmanager
 def _rewriting(plan: ClusterPlan) -> Iterator[ConfRecord]:
     if (record := read_conf_record(plan.directory)) is None:
-        raise Failed("The server is running without a config file")
+        raise Failed("ERR The server is running without a config file")
     try:
         yield record
     except (ConfigError, UnreadableFile, Failed) as error:
-        raise Failed(f"Rewriting config file: {error}") from None
+        raise Failed(f"ERR Rewriting config file: {error}") from None
     except OSError as error:
-        raise Failed(f"Rewriting config file: {error.strerror}") from None
+        raise Failed(f"ERR Rewriting config file: {error.strerror}") from None
 
 
 def _write(

@@ -8,9 +8,10 @@ import pytest
 
 from client.ports import BUS_OFFSET, COUNT, FIRST, free_ports
 from client.topology import EndpointPorts
-from deploy.local.plan import ClusterPlan, PlanError, last_settings
+from deploy.local.plan import ClusterPlan, PlanError
 from deploy.local.ports import PortTaken, check_ports, choose_router_port
 from deploy.local.record import ClusterRecord, write_record
+from deploy.local.shared_settings import by_key
 from deploy.local.wanted_cluster import NO_ROUTER, UpOptions, find_router_port, resolve, with_free_ports
 from tests.cluster.local import grapevine
 
@@ -30,7 +31,7 @@ HERE = Path("/somewhere")
 def test_a_later_start_changes_only_the_settings_that_it_names(changes, differences) -> None:
     first = resolve(UpOptions(HERE, settings=("appendonly=yes", "requirepass=old")), None, 6379)
     later = resolve(UpOptions(HERE, settings=changes), first, 6379)
-    assert last_settings(later.settings) == {"appendonly": "yes", "requirepass": "old"} | differences
+    assert by_key(later.settings) == {"appendonly": "yes", "requirepass": "old"} | differences
 
 
 def test_a_record_with_parameters_that_are_refused_now_can_be_read() -> None:
@@ -97,7 +98,7 @@ async def test_a_taken_sentinel_port_is_named_before_anything_starts() -> None:
     plan = ClusterPlan(1, 0, node, router, HERE, settings=(f"sentinel-port={sentinel}",))
     with socket.create_server(("127.0.0.1", sentinel)):
         await check_ports(plan, running={f"router-{router}"})
-        with pytest.raises(PortTaken, match=f"^port {sentinel}, for Sentinel clients"):
+        with pytest.raises(PortTaken, match=f"^port {sentinel} is taken .* for Sentinel clients"):
             await check_ports(plan)
 
 

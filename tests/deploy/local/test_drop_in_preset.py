@@ -7,7 +7,8 @@ import pytest
 from client.topology import EndpointPorts
 from deploy.commands.main import build_parser
 from deploy.local.drop_in import PRESET, data_of_redis, port_of_redis, with_preset
-from deploy.local.plan import PlanError, last_settings
+from deploy.local.plan import PlanError
+from deploy.local.shared_settings import by_key
 from deploy.local.wanted_cluster import UpOptions, resolve
 from node.config.config import Config
 from tests.cluster.local import grapevine
@@ -18,9 +19,9 @@ def wanted(known=None, *, drop_in=True, **options):
 
 
 def test_the_users_options_win():
-    assert (wanted().shards, wanted().replicas, last_settings(wanted().settings)) == (1, 1, PRESET)
+    assert (wanted().shards, wanted().replicas, by_key(wanted().settings)) == (1, 1, PRESET)
     changed = wanted(shards=2, settings=("save=",))
-    assert (changed.shards, last_settings(changed.settings)) == (2, PRESET | {"save": ""})
+    assert (changed.shards, by_key(changed.settings)) == (2, PRESET | {"save": ""})
 
 
 @pytest.mark.parametrize("drop_in", [True, False])
@@ -49,7 +50,7 @@ def test_contradictions_are_refused(options, reason):
 def test_the_sentinel_port_is_kept_until_another_is_named():
     known = wanted(endpoints=EndpointPorts(sentinel=26379))
     moved = wanted(known, drop_in=False, endpoints=EndpointPorts(sentinel=26380))
-    ports = [last_settings(each.settings)["sentinel-port"] for each in (known, wanted(known), moved)]
+    ports = [by_key(each.settings)["sentinel-port"] for each in (known, wanted(known), moved)]
     assert ports == ["26379", "26379", "26380"]
 
 
@@ -94,7 +95,7 @@ def test_setup_gives_the_preset_only_to_a_new_cluster(tmp_path):
     assert "--shards 1 --replicas 1" in setup("new", "--drop-in", "--set", "save=60 1").stdout
     assert setup("new", "--drop-in").returncode == 0
     [router] = (tmp_path / "new/127.0.0.2/etc").glob("*6379.conf")
-    assert (PRESET | {"save": "60 1"}).items() <= last_settings(Config.load(router).shared()).items()
+    assert (PRESET | {"save": "60 1"}).items() <= by_key(Config.load(router).shared()).items()
 
     assert setup("old").returncode == 0
     assert "made without it" in setup("old", "--drop-in").stderr

@@ -7,7 +7,8 @@ import pytest
 from client.topology import EndpointPorts
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.hints import hints_of
-from deploy.local.plan import ENDPOINT_PARAMETERS, PlanError, last_settings, node_arguments
+from deploy.local.plan import ENDPOINT_PARAMETERS, PlanError, node_arguments
+from deploy.local.shared_settings import by_key
 from deploy.local.wanted_cluster import UpOptions, resolve
 
 
@@ -18,7 +19,7 @@ def test_printed_ports_are_those_that_the_router_opens(tmp_path: Path, name: str
     plan = resolve(requested, None, 7100).plan(tmp_path)
     router = plan.router()
     assert router is not None
-    settings = last_settings(node_arguments(plan, router))
+    settings = by_key(node_arguments(plan, router))
     assert settings[name] == str(port)
     opened = EndpointPorts(*(int(settings[each]) for each in ENDPOINT_PARAMETERS))
     assert plan.endpoints == opened

@@ -45,13 +45,13 @@ def test_only_several_routers_need_the_new_format(tmp_path, record, number):
         (replace(ONE, routers=2), 2, "--threads"),
     ],
 )
-def test_an_impossible_number_is_refused(record, count, text):
+def test_an_impossible_number_is_refused(tmp_path, record, count, text):
     with pytest.raises(PlanError, match=text):
-        own_ports_for(record, count)
+        own_ports_for(record.plan(tmp_path), count)
 
 
 def test_up_leaves_the_removal_of_routers_to_scale(tmp_path):
-    assert own_ports_for(THREE, 2) == (6400, 6401)
+    assert own_ports_for(THREE.plan(tmp_path), 2) == (6400, 6401)
     assert with_routers(THREE, None, tmp_path, ()) == THREE
     with pytest.raises(PlanError, match="grapevine scale --routers 2"):
         with_routers(THREE, 2, tmp_path, ())

@@ -1,28 +1,15 @@
-"""What decides that a stop is called off, and how `down` learns of it."""
+"""What decides that a stop is called off."""
 
 import pytest
 
-from deploy.local.refused_stop import is_forced, mark_attempt, mark_forced, present_attempt
 from deploy.operations.stopping import needs_snapshot
 from node.lifecycle.stop_mark import is_stopping, mark_stopping
 
 
-def test_the_marks_of_a_directory_are_independent(tmp_path):
-    def marks():
-        return present_attempt(tmp_path), is_forced(tmp_path), is_stopping(tmp_path)
-
-    with mark_forced(tmp_path):
-        assert marks() == (0, True, False)
-    with mark_attempt(tmp_path, 3):
-        assert marks() == (3, False, False)
-        with mark_forced(tmp_path), mark_stopping(tmp_path):
-            assert marks() == (3, True, True)
-    assert marks() == (0, False, False)
-
-
-def test_a_missing_directory_has_no_mark(tmp_path):
-    with mark_attempt(tmp_path / "gone", 1):
-        assert present_attempt(tmp_path / "gone") == 0
+def test_a_directory_is_marked_only_during_its_stop(tmp_path):
+    with mark_stopping(tmp_path):
+        assert is_stopping(tmp_path)
+    assert not is_stopping(tmp_path)
 
 
 @pytest.mark.parametrize(

@@ -33,9 +33,6 @@ def drop_in(limit_mb, data_mb, version="0.11.0", forking=Forking.OUTDATED, *, ev
         (drop_in(256, 12, forking=Forking.CURRENT), True, True),
         (drop_in(256, 1), True, True),
         (drop_in(200, 1), False, True),  # the kernel would kill a process
-        (drop_in(256, 12, "0.10.0", Forking.NONE, evicts=False), False, True),
-        (drop_in(320, 56, "0.10.0", Forking.NONE), False, False),
-        (drop_in(320, 30, "0.10.0", Forking.NONE), True, True),
     ],
 )
 def test_the_ways_that_fit(found, rolling, cold):
@@ -50,7 +47,7 @@ def test_a_restart_that_adds_nothing_passes_in_an_overfull_container():
 
 def test_the_advised_limit_is_enough():
     for data_mb, version, forking, evicts in product(
-        (0, 10, 60, 900, 50_000), ("0.10.0", "0.11.0"), Forking, (False, True)
+        (0, 10, 60, 900, 50_000), ("0.11.0", GRAPEVINE_VERSION), Forking, (False, True)
     ):
         found = drop_in(200, data_mb, version, forking, evicts=evicts)
         assert replace(found, limit_bytes=found.enough_bytes()).fits_rolling(), found

@@ -142,7 +142,7 @@ async def test_a_node_that_rejects_the_list_of_nodes_is_named(nursery, tmp_path)
 async def test_the_certificate_names_the_address_of_every_new_node(tmp_path):
     write_record(tmp_path, ClusterRecord(63, 0, 7000, 0, host="127.1.0.1"))
     make_certificates(tmp_path, ())
-    with pytest.raises(Failed, match="has exited"):
+    with pytest.raises(Failed, match="no launcher supervises"):
         await resize(tmp_path, Shape(64, 0), range(7001, 7065))
     certificate = x509.load_pem_x509_certificate((tmp_path / "tls/node.crt").read_bytes())
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
