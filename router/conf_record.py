@@ -5,13 +5,12 @@ The launcher writes it, to tell a deleted line from a setting of --set. Routers 
 
 from __future__ import annotations
 
-import json
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from client.errors import Failed
 from gossip.state import replace_file
+from node.config.json_record import read_json_record, write_json_record
 
 RECORD_FILE: Final = "redis-conf.json"
 FORMAT: Final = 1
@@ -36,8 +35,8 @@ class ConfRecord:
         path: of the file; absolute.
         settings: the `name=value` that the file has given to all processes. The last of a name is the newest.
         own: its ports, its `dir`, and the parameters OF_THE_LAUNCHER.
-        rewritten: the cluster's settings that CONFIG REWRITE has written to it. The next start resets them.
-        edited: the keys of the lines that no start has compared with the cluster's decisions yet.
+        rewritten: the cluster's settings that were written to it. They are due at the next start or restart.
+        edited: further keys that are due then. Only an earlier version leaves any.
     """
 
     path: str
@@ -49,18 +48,7 @@ class ConfRecord:
 
 def read_conf_record(directory: Path) -> ConfRecord | None:
     """None if the cluster in `directory` follows no file. Raises Failed if the record cannot be read."""
-    path = directory / RECORD_FILE
-    try:
-        fields = json.loads(path.read_bytes())
-        if fields.pop("format") != FORMAT:
-            raise ValueError("another version of Grapevine wrote it")
-        return ConfRecord(**fields)
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise Failed(f"cannot read {path}: {error.strerror}") from None
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise Failed(f"cannot use {path} ({error}): remove it, and start again with --config") from None
+    return read_json_record(directory / RECORD_FILE, ConfRecord, FORMAT, "start again with --config")
 
 
 def write_conf_record(directory: Path, record: ConfRecord | None) -> None:
@@ -69,4 +57,4 @@ def write_conf_record(directory: Path, record: ConfRecord | None) -> None:
     if record is None:
         path.unlink(missing_ok=True)
     else:
-        replace_file(path, json.dumps({"format": FORMAT, **asdict(record)}, indent=1).encode())
+        write_json_record(path, record, FORMAT, replace_file)

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final, Self
 
 import trio
 
@@ -53,8 +53,9 @@ class WantedNodes:
 
     @classmethod
     def from_json(cls, text: str) -> Self:
-        fields = json.loads(text).items()
-        return cls(**{name: tuple(each) if isinstance(each, list) else each for name, each in fields})
+        fields: dict[str, Any] = json.loads(text)
+        fields |= {name: tuple(each) for name, each in fields.items() if isinstance(each, list)}
+        return cls(**fields)
 
     def is_in(self, record: ClusterRecord) -> bool:
         if self.own_ports:

@@ -205,6 +205,7 @@ class _Start:
         self._running = {} if found is None else find_running(found.plan(self._directory), found)
         self._origin = origin_of(self._directory, found)
         self._known = None if self._origin is Stage.CREATING else found
+        self._before = None if self._known is None else self._known.plan(self._directory)
         self._failed_start = found if self._origin is Stage.CREATING else None
         self._conf = FollowedConf(options, self._known, is_running=bool(self._running))
         self._options = self._conf.options
@@ -237,7 +238,7 @@ class _Start:
             if self._known is not None and dump.data.found.has_lost_members:
                 self._form_anew(self._known)
                 record = replace(record, formed=False)
-            self._write_record(record)
+            self._write_record(record, plan)
         except BaseException:
             if not self._running:
                 self._take_back(record)
@@ -335,7 +336,7 @@ class _Start:
         if self._running or plan.kind is ClusterKind.MEMCACHED:
             return
         options = self._options
-        before = None if self._known is None else self._known.settings
+        before = None if self._before is None else self._before.settings
         edits = UserEdits(plan, before, options.file_settings, options.typed_settings)
         if reset := self._conf.plan_reset(plan, [USER + name for name in edits.names]):
             edits.refuse_password_beside_line()
@@ -469,18 +470,18 @@ class _Start:
             return None
 
         known = self._known
-        if note := make_bus_key(plan, config, None if known is None else known.plan(self._directory)):
+        if note := make_bus_key(plan, config, self._before):
             self._reporter.note(note)
         if not options.auth or plan.values.get("requirepass"):
             return None
         return WantedPassword(read_password(self._directory), self._has_made_password and known is not None)
 
-    def _write_record(self, record: ClusterRecord) -> None:
+    def _write_record(self, record: ClusterRecord, plan: ClusterPlan) -> None:
         if self._failed_start is not None:
             self._forget_failed_start(self._failed_start)
-        if self._known is not None:
-            self._conf.move_files(self._known.plan(self._directory), record.plan(self._directory))
-            self._clear_former_routers(self._known.plan(self._directory), record.plan(self._directory))
+        if self._before is not None:
+            self._conf.move_files(self._before, plan)
+            self._clear_former_routers(self._before, plan)
         if self._running:
             self._reporter.note(_taken_over(self._options, self._running))
 

@@ -7,13 +7,11 @@ because the others know nothing of an edit before ACL LOAD.
 
 from __future__ import annotations
 
-import json
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from client.errors import Failed
-from node.config.config_file import replace_file
+from node.config.json_record import read_json_record, write_json_record
 
 USERS_FILE: Final = "users.json"
 FORMAT: Final = 1
@@ -38,23 +36,9 @@ class UsersRecord:
 
 def read_users_record(directory: Path) -> UsersRecord | None:
     """None if there is none, as before 0.12. Raises Failed if it cannot be read."""
-    path = directory / USERS_FILE
-    try:
-        fields = json.loads(path.read_bytes())
-        if fields.pop("format") != FORMAT:
-            raise ValueError("another version of Grapevine wrote it")
-        return UsersRecord(**fields)
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise Failed(f"cannot read {path}: {error.strerror}") from None
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise Failed(f"cannot use {path} ({error}): remove it, and check ACL LIST after the start") from None
+    return read_json_record(directory / USERS_FILE, UsersRecord, FORMAT, "check ACL LIST after the start")
 
 
 def write_users_record(directory: Path, record: UsersRecord) -> None:
-    """Writes nothing if it is unchanged, so that a full disk does no harm. Raises OSError."""
-    path = directory / USERS_FILE
-    content = json.dumps({"format": FORMAT, **asdict(record)}, indent=1, sort_keys=True).encode()
-    if not path.exists() or path.read_bytes() != content:
-        replace_file(path, content)
+    """Raises OSError."""
+    write_json_record(directory / USERS_FILE, record, FORMAT)

@@ -6,14 +6,12 @@ DIR/overrides.json keeps them. Each ends when a command or an edit next changes 
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.call import call_ok
-from client.errors import Failed
 from client.login import MEMBER_USER, WAY_BACK_PREFIX
 from client.settings import DECIDE_MS
 from deploy.local.access.users import config_of_members, configured_users, keeps_out, stored_users
@@ -25,6 +23,7 @@ from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
 from gossip.state import replace_file
 from node.acl.users import DEFAULT
 from node.config.config_file import split_rules
+from node.config.json_record import read_json_record, write_json_record
 from node.config.siblings import RESUMES_LOG
 from router.conf_record import read_conf_record
 
@@ -56,26 +55,13 @@ class Overrides:
 
 def read_overrides(directory: Path) -> Overrides:
     """Raises Failed if the file cannot be read."""
-    path = directory / OVERRIDES_FILE
-    try:
-        fields = json.loads(path.read_bytes())
-        if fields.pop("format") != FORMAT:
-            raise ValueError("another version of Grapevine wrote it")
-        return Overrides(**fields)
-    except FileNotFoundError:
-        return Overrides()
-    except OSError as error:
-        raise Failed(f"cannot read {path}: {error.strerror}") from None
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise Failed(f"cannot use {path} ({error}): remove it, and check ACL LIST after the start") from None
+    remedy = "check ACL LIST after the start"
+    return read_json_record(directory / OVERRIDES_FILE, Overrides, FORMAT, remedy) or Overrides()
 
 
 def write_overrides(directory: Path, overrides: Overrides) -> None:
-    """Writes nothing if they are unchanged, so that a full disk does no harm. Raises OSError."""
-    path = directory / OVERRIDES_FILE
-    content = json.dumps({"format": FORMAT, **asdict(overrides)}, indent=1, sort_keys=True).encode()
-    if not path.exists() or path.read_bytes() != content:
-        replace_file(path, content)
+    """Raises OSError."""
+    write_json_record(directory / OVERRIDES_FILE, overrides, FORMAT, replace_file)
 
 
 def mark_temporary(plan: ClusterPlan, keys: Iterable[str]) -> None:
