@@ -286,13 +286,14 @@ class Retries:
         """
         attempts = Attempts(links, self.timeout_ms(), since_ms=since_ms)
         ranges = links.routes.ranges
-        while (backend := _backend_for(links, slot, requests)) is None and links.routes.ranges == ranges:
+        while not self._is_dropped(requests, may_have_run=False):  # also at first: a flush has looked before
+            backend = _backend_for(links, slot, requests)
+            if backend is not None or links.routes.ranges != ranges:
+                return backend
             if links.pool.unavailable_reason(slot) or not await attempts.again(UNSENT):
-                break
+                return None
             await self._await_leavers(requests)
-            if self._is_dropped(requests, may_have_run=False):
-                raise Broken
-        return backend
+        raise Broken
 
     async def probe(self, links: NodeConnections, slot: int, request: bytes) -> bytes:
         """Sends a request once to the owner of `slot`. Returns its reply or refusal, or one of BROKEN."""

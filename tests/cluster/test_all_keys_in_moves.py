@@ -1,5 +1,9 @@
 """At the proxy, the commands for all keys meet each key once while slots move."""
 
+import os
+import signal
+import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -102,6 +106,29 @@ def test_a_slot_without_an_owner_stops_no_flush(tmp_path):
         proxy.mset(dict.fromkeys(KEYS, 1))
         cluster.node(cluster.ports[-1]).execute_command("CLUSTER DELSLOTS", SLOT_COUNT - 1)
         assert [proxy.dbsize(), proxy.flushall(), proxy.dbsize()] == [len(KEYS), True, 0]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("flush", [b"FLUSHALL", b"FLUSHDB ASYNC"])
+def test_a_flush_that_its_client_has_given_up_spares_later_writes(tmp_path, flush):
+    with running_cluster(tmp_path, shards=2, replicas=0, routers=2, secured=False) as cluster:
+        healthy, stalled = cluster.node(cluster.ports[0]), cluster.pid(cluster.ports[1])
+        proxy = cluster.node(cluster.proxy_port)
+        proxy.dbsize()
+
+        with socket.create_connection(("127.0.0.1", cluster.proxy_port)) as link:
+            os.kill(stalled, signal.SIGSTOP)
+            try:
+                link.sendall(flush + b"\r\n")
+                time.sleep(0.3)  # the client's timeout
+                link.shutdown(socket.SHUT_WR)
+                healthy.set(KEYS[0], "later")
+                time.sleep(0.3)  # the rest of the stall
+            finally:
+                os.kill(stalled, signal.SIGCONT)
+            assert link.recv(100) == b""
+
+        assert proxy.get(KEYS[0]) == b"later"
 
 
 def test_a_flush_of_several_shards_is_refused_in_a_transaction(cluster, proxy):
