@@ -473,8 +473,7 @@ def _locked_out(user: str, member: str, problem: str) -> ChangeRefused:
 
 
 def _fits_register(name: str) -> bool:
-    has_space = has_blanks(name) or any(map(str.isspace, name))
-    return not has_space and len(name) <= _NAME_CHARACTERS_MAX and _is_text(name)
+    return not has_blanks(name) and len(name) <= _NAME_CHARACTERS_MAX and _is_text(name)
 
 
 def check_name(name: str) -> None:
@@ -508,8 +507,6 @@ def _checked_value(account: Account) -> str:
     value = _register_value(account)
     if not _is_text(value):
         raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
-    if any(map(str.isspace, value.replace(" ", ""))):  # a member of 0.12 would read what follows as a rule
-        raise ChangeRefused("in a cluster, the patterns of keys and channels cannot contain white space")
     return value
 
 

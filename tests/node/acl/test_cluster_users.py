@@ -24,11 +24,13 @@ async def test_a_change_builds_on_what_the_cluster_decided_and_holds_at_once():
 
 
 @pytest.mark.parametrize(("name", "rule"), [("shop", "~shop\u00a0allkeys"), ("shop\u00a0on", "on")])
-async def test_no_user_is_stored_that_the_last_release_would_split(name, rule):
+async def test_a_user_with_a_no_break_space_can_be_stored_and_revoked(name, rule):
     member = Member()
-    with pytest.raises(ChangeRefused):
-        await member.users.set_user(name, [rule])
-    assert not member.topology.users
+    await member.users.set_user(name, [rule])
+    assert "~*" not in member.node.users.accounts[name].describe()
+
+    await member.users.set_user(name, ["off"])
+    assert await member.users.delete([name]) == 1
 
 
 async def test_changes_that_would_break_the_cluster_are_refused():
