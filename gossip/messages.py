@@ -321,6 +321,7 @@ class Meet:
         owns_slots: a slot of the sender's cluster is assigned.
         automatic: the sender is trying its seeds. Senders before 0.8 do not say so.
         has_several_seeds: it has other addresses to try. Senders before 0.10 do not say so.
+        keys: its gossip keys, if it hands them over (handover.py).
     """
 
     claim: MemberRecord
@@ -328,6 +329,7 @@ class Meet:
     owns_slots: bool
     automatic: bool = False
     has_several_seeds: bool = False
+    keys: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -339,11 +341,13 @@ class MeetAnswer:
             'adopting-yours' (the answerer takes the asker's), 'busy' or 'refused'. See meeting.py.
         text: an explanation for operators, or ''.
         claim: the answerer's own record.
+        keys: its gossip keys, if the asker is to adopt them too.
     """
 
     verdict: str
     text: str
     claim: MemberRecord
+    keys: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -594,8 +598,8 @@ WIRE: Final[dict[int, tuple[type[Any], tuple[_Field, ...]]]] = {
     10: (LeaseRelease, (_TEXT, _INTEGER, _INTEGER, _INTEGER)),
     11: (Exchange, (_RECORDS, _REGISTERS, _FLAG)),
     12: (Fetch, (_NAMES,)),
-    13: (Meet, (_RECORD, _FLAG, _FLAG, _FLAG, _FLAG)),
-    14: (MeetAnswer, (_TEXT, _LONG_TEXT, _RECORD)),
+    13: (Meet, (_RECORD, _FLAG, _FLAG, _FLAG, _FLAG, _LONG_TEXT)),
+    14: (MeetAnswer, (_TEXT, _LONG_TEXT, _RECORD, _LONG_TEXT)),
     15: (Forgot, (_INTEGER,)),
     16: (TunnelHello, (_TEXT, _PORT, _FLAG)),
 }

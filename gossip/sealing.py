@@ -105,6 +105,10 @@ class Keyring:
             )
         return cls(tuple(keys))
 
+    def as_text(self) -> str:
+        """The inverse of `parse`."""
+        return "".join("none\n" if key is None else f"{key.hex()}\n" for key in self.keys)
+
     def __str__(self) -> str:
         """For the log: the keys' ids, the sealing one first."""
         return ", ".join("none" if key is None else key_id(key).hex() for key in self.keys)

@@ -31,9 +31,8 @@ START_PAUSES: Final = 3  # see pacing.py
 PAUSE_MS_MIN: Final = 125
 PAUSE_MS_MAX: Final = 2_000
 NEEDS_KEY: Final = (  # a member tells a sender without its key nothing
-    ". If that cluster has a gossip key, copy its file, and name the copy with --set gossip-key-file=FILE."
-    " grapevine up and setup keep it as tls/gossip.keys in their --dir. If it has none, give it one with"
-    " grapevine seal"
+    ". Give this member the masteruser and masterauth of that cluster. If it has a gossip-key-file, also name"
+    " a copy with --set gossip-key-file=FILE: grapevine up and setup keep it as tls/gossip.keys in their --dir"
 )
 
 _log = logging.getLogger("grapevine.gossip")

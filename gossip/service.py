@@ -52,6 +52,7 @@ from gossip.config import GossipConfig
 from gossip.duplicate_check import DuplicateCheck
 from gossip.errors import WRONG_KEY_REASONS, PeerError
 from gossip.exchange import as_news
+from gossip.handover import Handover
 from gossip.log_names import names_in_logs
 from gossip.meeting import MeetingSide
 from gossip.member_core import Action, MemberCore
@@ -102,8 +103,8 @@ BACKLOG_MIN: Final = 128  # datagrams
 LOG_PAUSE_MS: Final = 10_000
 NOT_ADMITTED: Final = "its address is not allowed on the cluster bus (cluster-allow)"
 PROTECTED: Final = (
-    "in protected mode a cluster bus without a key admits no new machine: give all members a key with"
-    " grapevine seal, or name the machine in cluster-allow"
+    "in protected mode a new machine needs the gossip key, or a password that hands it over: name the machine"
+    " in cluster-allow, or give the members masterauth. A cluster from before 0.13 needs grapevine seal"
 )
 REPLACED: Final = "it belongs to the cluster that a recovery has replaced with ours"
 CLOSE_TIMEOUT_MS: Final = 2_000
@@ -183,6 +184,7 @@ class Service(Membership):
             self.join = ()
         self._seal = Seal(secrets.token_bytes)
         self._seal.use(keyring)
+        self.keyring = keyring
         self._codec = Codec(saved_state.cluster_id, self._seal)
         meta = Meta(
             host=me.host,
@@ -224,7 +226,9 @@ class Service(Membership):
         self.admits: Callable[[str], bool] | None = None
         """Returns whether to accept messages from an IP address. None accepts all."""
         self.admits_without_key: Callable[[str], bool] | None = None
-        """Takes the place of a missing `admits` while we accept plain messages."""
+        """Takes the place of a missing `admits` for a sender that shows neither a key nor a password."""
+        self.handover: Callable[[], Handover | None] = lambda: None
+        """Returns how we hand our keys to new members now, or None if we do not."""
         self.seed_hosts: dict[str, list[str]] = {}
         """The addresses that the names in `join` had at their last lookup."""
         self.on_exchange: Callable[[], None] = lambda: None
@@ -245,6 +249,10 @@ class Service(Membership):
     def state_directory(self) -> Path:
         """The directory of this member's state file."""
         return self._state_writer.directory
+
+    @property
+    def is_first_start(self) -> bool:
+        return self._state_writer.is_new
 
     @property
     def has_moved(self) -> bool:
@@ -289,10 +297,14 @@ class Service(Membership):
             sealed=self._seal.seals,
             accepts_plain=self._seal.accepts_plain,
             without_udp=() if self._tunnels is None else self._tunnels.without_udp(),
-            is_open=self._is_exposed
-            and self._seal.accepts_plain
-            and not (self.admits or self.admits_without_key),
+            is_open=self._is_open(),
         )
+
+    def _is_open(self) -> bool:
+        if not self._is_exposed or self.admits or self.admits_without_key:
+            return False
+        handover = self.handover()
+        return self._seal.accepts_plain or (handover is not None and not handover.password)
 
     # -- commands ---------------------------------------------------------------------------------------
 
@@ -300,6 +312,7 @@ class Service(Membership):
         """Switches to these keys. sealing.py explains how to rotate keys in a running cluster."""
         _log.info("gossip keys: %s", keyring)
         self._seal.use(keyring)
+        self.keyring = keyring
 
     async def propose(
         self,
@@ -545,6 +558,8 @@ class Service(Membership):
             on_message=self._on_frame,
             drop=self._drop,
             admit=self._admit,
+            admit_stranger=self._admit_stranger,
+            handover=self.handover,
             tunnels=tunnels,
         )
 
@@ -652,10 +667,13 @@ class Service(Membership):
         return False
 
     def _admit(self, source: Address) -> None:
-        if self.admits is not None:
-            if not self.admits(source[0]):
-                raise PeerError("network", NOT_ADMITTED)
-        elif self._seal.accepts_plain and self.admits_without_key and not self.admits_without_key(source[0]):
+        if self.admits is not None and not self.admits(source[0]):
+            raise PeerError("network", NOT_ADMITTED)
+        if self._seal.accepts_plain:
+            self._admit_stranger(source)
+
+    def _admit_stranger(self, source: Address) -> None:
+        if self.admits is None and self.admits_without_key and not self.admits_without_key(source[0]):
             raise PeerError("network", PROTECTED)
 
     def _on_frame(self, envelope: Envelope, source: Address) -> None:

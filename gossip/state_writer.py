@@ -46,6 +46,7 @@ class StateWriter:
 
     def _read(self) -> SavedState:
         state = self._directory.load()
+        self.is_new = state is None
         if state is None:
             return SavedState(True, secrets.token_hex(ID_BYTES), secrets.token_hex(ID_BYTES))
         try:

@@ -28,7 +28,9 @@ from gossip import kernel, meeting
 from gossip.config import GossipConfig
 from gossip.errors import WRONG_KEY_REASONS, PeerError
 from gossip.exchange import CHUNKS_MAX, as_value, half
+from gossip.handover import Handover, codec_with, offered_keys
 from gossip.messages import (
+    ID_BYTES,
     Address,
     Codec,
     Envelope,
@@ -42,6 +44,7 @@ from gossip.messages import (
     RegisterNews,
     RegisterRound,
 )
+from gossip.sealing import PLAIN, Keyring
 from gossip.transport import FrameReader, connect, send_frame
 from gossip.tunnels import Tunnels
 from gossip.views import check_content
@@ -51,6 +54,7 @@ ALL_REGISTERS: Final = "*"
 EXCHANGES_MAX: Final = 8
 JOBS_WAITING_MAX: Final = 32
 MEETING_PAUSE_MS: Final = 250
+YIELDING_ID: Final = "ff" * ID_BYTES  # of two empty members, the one with the higher cluster id moves
 
 Job: TypeAlias = Callable[[Address], Awaitable[None]]
 Half: TypeAlias = tuple[tuple[MemberRecord, ...], tuple[RegisterNews, ...]]
@@ -82,6 +86,8 @@ class ExchangeHost:
         on_message: handles any other message that arrives over TCP.
         drop: counts and logs a peer's invalid message.
         admit: raises PeerError for an address that may not connect.
+        admit_stranger: the same for one that knows neither our keys nor a password.
+        handover: returns None if we neither hand our keys over nor take others.
         tunnels: takes over a connection after an empty frame.
     """
 
@@ -97,7 +103,23 @@ class ExchangeHost:
     on_message: Callable[[Envelope, Address], None]
     drop: Callable[[str, Address, str], None]
     admit: Callable[[Address], None]
+    admit_stranger: Callable[[Address], None]
+    handover: Callable[[], Handover | None]
     tunnels: Tunnels
+
+
+@dataclass(frozen=True, slots=True)
+class _Approach:
+    """One way to encrypt a meeting.
+
+    Attributes:
+        offer: the keys that we send along.
+        expected: the keys of a cluster that answers it without naming any. None: ours.
+    """
+
+    codec: Codec
+    offer: str = ""
+    expected: Keyring | None = None
 
 
 class TcpExchanges:
@@ -184,7 +206,7 @@ class TcpExchanges:
         with trio.fail_after(self._config.frame_timeout_ms / 1000):
             while True:
                 try:
-                    return await self._meet(address, automatic)
+                    return await self._meet_somehow(address, automatic)
                 except trio.BrokenResourceError as error:
                     raise PeerError("malformed", "connection reset instead of an answer") from error
                 except PeerError as error:
@@ -203,7 +225,36 @@ class TcpExchanges:
             moving=self._moving or self._promised,
         )
 
-    async def _meet(self, address: Address, automatic: bool) -> str:
+    async def _meet_somehow(self, address: Address, automatic: bool) -> str:
+        *others, last = self._approaches(automatic)
+        for approach in others:
+            try:
+                return await self._meet(address, automatic, approach)
+            except PeerError as error:
+                if error.reason not in WRONG_KEY_REASONS:
+                    raise
+        return await self._meet(address, automatic, last)
+
+    def _approaches(self, automatic: bool) -> list[_Approach]:
+        """The likeliest comes first, because the other side warns of each one that it cannot read."""
+        by_key = _Approach(self._host.codec)
+        if (handover := self._host.handover()) is None:
+            return [by_key]
+
+        is_free = self._meeting_side().free
+        by_password = _Approach(handover.codec(self._host.codec.cluster), handover.keyring.as_text())
+        is_returning = automatic and not is_free
+        if handover.keyring == PLAIN or is_returning:
+            return [by_key, by_password]
+
+        # Anybody can pose as an open cluster, and would then be sent the members' login.
+        if not is_free or (handover.has_own_login and not automatic):
+            return [by_password, by_key]
+        without_password = _Approach(replace(handover, password=b"").codec(YIELDING_ID))
+        without_key = _Approach(codec_with(PLAIN, YIELDING_ID), expected=PLAIN)
+        return [by_password, by_key, without_password, without_key]
+
+    async def _meet(self, address: Address, automatic: bool, approach: _Approach) -> str:
         ours = self._meeting_side()
         if ours.removed and automatic:
             raise PeerError("cluster", "this member was removed from its cluster")
@@ -212,9 +263,11 @@ class TcpExchanges:
         async with await self._connect(address) as stream:
             reader = self._reader(stream)
             mine = self._host.records()[0]
-            request = Meet(mine, ours.alone, ours.owns_slots, automatic, ours.has_several_seeds)
-            await self._send_request(stream, request)
-            envelope = await _read(reader, self._host.codec, self._config.frame_bytes_max)
+            request = Meet(
+                mine, ours.alone, ours.owns_slots, automatic, ours.has_several_seeds, approach.offer
+            )
+            await self._send_request(stream, request, approach.codec)
+            envelope = await _read(reader, approach.codec, self._config.frame_bytes_max)
             answer, other = envelope.message, envelope.sender
             if not isinstance(answer, MeetAnswer):
                 raise PeerError("type", f"a meeting was answered with {type(answer).__name__}")
@@ -227,7 +280,8 @@ class TcpExchanges:
             if answer.verdict == meeting.BUSY:
                 raise TryAgain(f"{address[0]}:{address[1]} is joining another cluster right now")
             if answer.verdict == meeting.ADOPT_MINE:
-                await self._adopt(stream, reader, envelope.cluster)
+                keyring = offered_keys(answer.keys) or approach.expected
+                await self._adopt(stream, reader, envelope.cluster, keyring)
             elif answer.verdict == meeting.SAME:
                 await self._swap(stream, reader)
             elif answer.verdict != meeting.ADOPTING_YOURS:
@@ -247,14 +301,22 @@ class TcpExchanges:
                 self._hosting -= 1
         return other
 
-    async def _adopt(self, stream: trio.SocketStream, reader: FrameReader, cluster_id: str) -> None:
-        """Joins `cluster_id` with the state of the member on `stream`. It joins completely or not at all."""
+    async def _adopt(
+        self, stream: trio.SocketStream, reader: FrameReader, cluster_id: str, keyring: Keyring | None
+    ) -> None:
+        """Joins `cluster_id` with the state of the member on `stream`. It joins completely or not at all.
+
+        Args:
+            keyring: the keys of that cluster, if they may differ from ours.
+        """
         if self._moving or not self._meeting_side().free:
             raise TryAgain(f"cannot move to cluster {cluster_id} now: busy with another meeting")
+
+        codec = self._host.codec.of(cluster_id) if keyring is None else codec_with(keyring, cluster_id)
         self._moving = True
         try:
-            await self._send_request(stream, Fetch(()), cluster_id)
-            _sender, (records, registers) = await self._listen_half(reader, self._host.codec.of(cluster_id))
+            await self._send_request(stream, Fetch(()), codec)
+            _sender, (records, registers) = await self._listen_half(reader, codec)
             decided = {news.name: as_value(news) for news in registers}
             for name, value in decided.items():
                 check_content(name, value)
@@ -263,6 +325,9 @@ class TcpExchanges:
                 raise PeerError("malformed", f"cluster {cluster_id} was offered without voters or members")
             if not self._meeting_side().free:
                 raise TryAgain(f"cannot move to cluster {cluster_id} now: no longer empty and alone")
+
+            if keyring is not None:
+                self._keep_keys(keyring)
             await self._host.move(cluster_id, records, VoterSet.from_value(voters), decided)
         except MessageError as error:
             raise PeerError("malformed", str(error)) from None
@@ -270,9 +335,14 @@ class TcpExchanges:
             self._moving = False
         await self._swap(stream, reader)  # exchange as a member, so that the peer lists us at once
 
-    async def _adopt_from(self, cluster_id: str, address: Address) -> None:
+    def _keep_keys(self, keyring: Keyring) -> None:
+        if (handover := self._host.handover()) is None:
+            raise TryAgain("this member has been given a key file meanwhile")
+        handover.keep(keyring)
+
+    async def _adopt_from(self, cluster_id: str, keyring: Keyring | None, address: Address) -> None:
         async with await self._connect(address) as stream:
-            await self._adopt(stream, self._reader(stream), cluster_id)
+            await self._adopt(stream, self._reader(stream), cluster_id, keyring)
 
     # -- answering --------------------------------------------------------------------------------------
 
@@ -313,7 +383,7 @@ class TcpExchanges:
         self, stream: trio.SocketStream, reader: FrameReader, frame: bytes, source: Address, *, may_meet: bool
     ) -> None:
         try:
-            envelope = self._host.codec.decode(frame, self._config.frame_bytes_max, frame=True)
+            envelope, approach = self._decode(frame, source)
         except PeerError as error:
             # Nobody writes to a newcomer whose messages are unreadable, so only this tells it why.
             if error.reason in WRONG_KEY_REASONS:
@@ -323,7 +393,7 @@ class TcpExchanges:
 
         message = envelope.message
         if isinstance(message, Meet) and may_meet:
-            await self._answer_meet(stream, reader, envelope, message, source)
+            await self._answer_meet(stream, reader, envelope, approach, source)
         elif isinstance(message, Fetch):
             # Only a member that joins needs the members, too.
             await self._send_half(stream, members=ALL_REGISTERS not in message.names)
@@ -339,9 +409,34 @@ class TcpExchanges:
         else:
             raise PeerError("type", f"{type(message).__name__} does not belong on a connection")
 
+    def _decode(self, frame: bytes, source: Address) -> tuple[Envelope, _Approach]:
+        """Also returns how to answer, if it is a meeting. Raises PeerError."""
+        codec, bytes_max = self._host.codec, self._config.frame_bytes_max
+        try:
+            return codec.decode(frame, bytes_max, frame=True), _Approach(codec)
+        except PeerError as error:
+            if error.reason != "key" or (handover := self._host.handover()) is None:
+                raise
+
+        codec = handover.codec(codec.cluster)
+        envelope = codec.decode(frame, bytes_max, frame=True)
+        if not isinstance(envelope.message, Meet):
+            raise PeerError("key", "only a meeting may be encrypted with the password")
+        if not handover.password:
+            self._host.admit_stranger(source)
+        return envelope, _Approach(codec, handover.keyring.as_text())
+
     async def _answer_meet(
-        self, stream: trio.SocketStream, reader: FrameReader, envelope: Envelope, asked: Meet, source: Address
+        self,
+        stream: trio.SocketStream,
+        reader: FrameReader,
+        envelope: Envelope,
+        approach: _Approach,
+        source: Address,
     ) -> None:
+        asked = envelope.message
+        assert isinstance(asked, Meet)
+        keyring = offered_keys(asked.keys)
         asker = meeting.MeetingSide(
             envelope.cluster, asked.alone, asked.owns_slots, has_several_seeds=asked.has_several_seeds
         )
@@ -350,7 +445,7 @@ class TcpExchanges:
         if verdict == meeting.ADOPT_MINE:
             self._hosting += 1
             try:
-                await self._send_request(stream, answer)
+                await self._send_request(stream, replace(answer, keys=approach.offer), approach.codec)
                 for _ in range(2):  # the asker sends a Fetch, joins, and then sends an Exchange
                     frame = await reader.next()
                     if frame is None:
@@ -360,19 +455,19 @@ class TcpExchanges:
                 self._hosting -= 1
             return
         if verdict != meeting.ADOPTING_YOURS:
-            await self._send_request(stream, answer)
+            await self._send_request(stream, answer, approach.codec)
             return
         self._promised = True
         try:
-            await self._send_request(stream, answer)
+            await self._send_request(stream, answer, approach.codec)
         except BaseException:
             self._promised = False  # the asker never got the answer
             raise
-        self._nursery.start_soon(self._keep_promise, envelope.cluster, asked.claim.meta.bus_address)
+        self._nursery.start_soon(self._keep_promise, envelope.cluster, keyring, asked.claim.meta.bus_address)
 
-    async def _keep_promise(self, cluster_id: str, address: Address) -> None:
+    async def _keep_promise(self, cluster_id: str, keyring: Keyring | None, address: Address) -> None:
         try:
-            await self.job(partial(self._adopt_from, cluster_id), address)
+            await self.job(partial(self._adopt_from, cluster_id, keyring), address)
         finally:
             self._promised = False
 
@@ -386,9 +481,9 @@ class TcpExchanges:
             return await connect(address)
 
     async def _send_request(
-        self, stream: trio.SocketStream, message: Message, cluster_id: str | None = None
+        self, stream: trio.SocketStream, message: Message, codec: Codec | None = None
     ) -> None:
-        codec = self._host.codec if cluster_id is None else self._host.codec.of(cluster_id)
+        codec = codec or self._host.codec
         await send_frame(stream, codec.encode(self._host.speak(message), frame=True))
 
     async def _send_half(self, stream: trio.SocketStream, *, members: bool = True) -> None:

@@ -44,7 +44,13 @@ from node.backups.manager import Backups
 from node.backups.scheduler import Scheduler
 from node.cluster.announcement import announced, is_loopback, parse_seeds, watch_announcement
 from node.cluster.gossip_config import gossip_config
-from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
+from node.cluster.gossip_keys import (
+    gossip_keyring,
+    reload_on_hangup,
+    restore_choice,
+    share_gossip_keys,
+    watch_gossip_keys,
+)
 from node.cluster.hot_keys import HotKeyNews
 from node.cluster.member_node import ClusterNode
 from node.cluster.messages import RELAY, MessageLinks
@@ -530,6 +536,7 @@ class Node:
         )
         assert self._gossip_keys is not None
         watch_gossip_keys(config, service, self._gossip_keys)
+        share_gossip_keys(config, service, self.users)
         guard_bus(config, service)
         return service
 

@@ -36,7 +36,13 @@ from node.acl.cluster_users import ClusterUsers
 from node.apply_config import users_of, watch_config, watch_renames
 from node.cluster.announcement import PORT_MAX, announced, is_own_port_secure, parse_seeds, watch_announcement
 from node.cluster.gossip_config import gossip_config
-from node.cluster.gossip_keys import gossip_keyring, reload_on_hangup, restore_choice, watch_gossip_keys
+from node.cluster.gossip_keys import (
+    gossip_keyring,
+    reload_on_hangup,
+    restore_choice,
+    share_gossip_keys,
+    watch_gossip_keys,
+)
 from node.cluster.health import ClusterHealth
 from node.cluster.member import ClusterMember
 from node.cluster.own_host import OwnHost
@@ -212,6 +218,7 @@ class Router:
             config, self.engine, self.pump, self.cluster.hosts, holds_keys=False, reserved=SHARED_DESCRIPTORS
         )
         self.users = users_of(self)
+        share_gossip_keys(config, service, self.users)
         databases = MemberDatabases(config, self.engine, is_router=True)
         self.settings = ClusterSettings(config, service, lambda: self.users.member_login, databases)
         config.require(NOT_FOR_PROXIES, self._check_proxy_mode)

@@ -188,7 +188,7 @@ def open_bus(views: Iterable[NodeView]) -> Iterator[Finding]:
         yield Finding(
             f"the cluster bus of {_named(members)} is open: any machine that reaches it can join and change"
             " users, without a password",
-            "Give all members a key with grapevine seal.",
+            "Set a password, and run grapevine seal if the cluster is from before 0.13.",
         )
 
 

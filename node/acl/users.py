@@ -186,6 +186,25 @@ class Users:
         """Whether this process sends a password to other nodes."""
         return bool(self._config.text("masterauth"))
 
+    @property
+    def members_user(self) -> str:
+        """The user of the other members. A change of this process's `masteruser` does not affect them."""
+        return MEMBER_USER if MEMBER_USER in self.accounts else self.member_login.user or DEFAULT
+
+    def password_for_joining(self) -> bytes | None:
+        """What a new member must know too. Empty if clients need no password; None if nothing would do."""
+        login, default = self.member_login, self.accounts[DEFAULT]
+        if self.members_user != (login.user or DEFAULT):
+            return None
+        if self.members_user != DEFAULT:
+            return as_bytes(login.password) or None  # not its digest, which ACL LIST shows
+
+        if login.password:
+            return password_digest(as_bytes(login.password)).encode()
+        if default.enabled and default.nopass:
+            return b""
+        return "".join(sorted(default.passwords)).encode() or None
+
     def member_login_problem(self, *, replicates: bool) -> str:
         """Why `member_login` would fail at a member with these users; '' if it would work."""
         login = self.member_login

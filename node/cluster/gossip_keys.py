@@ -1,31 +1,38 @@
 """The gossip keys of a process: a file, read at the start, on CONFIG SET gossip-key-file, and on SIGHUP.
 
-Every member reads its own copy.
+Every member reads its own copy. Where the owner names none, it is OWN_KEYS_FILE (gossip/handover.py).
 """
 
 import json
 import logging
+import secrets
 import signal
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
-from gossip.sealing import Keyring
+from gossip.handover import Handover
+from gossip.sealing import PLAIN, Keyring
 from gossip.service import Service
 from gossip.state import replace_file
+from node.acl.member_login import is_own
 from node.config.config import Config, StartError
 from node.config.config_file import replace_file as replace_text
-from node.config.key_file import load_keyring
+from node.config.key_file import OWN_KEYS_FILE, gossip_key_file, load_keyring
 from node.config.siblings import Siblings
+from node.config.tls_parameters import asks_members_for_tls
 from node.persistence.file_keys import PARAMETER as FILES_PARAMETER
+
+if TYPE_CHECKING:
+    from node.acl.users import Users
 
 log = logging.getLogger("grapevine.node")
 
 PARAMETER: Final = "gossip-key-file"
 CHOICE_FILE: Final = "gossip-key-file.json"
-SEALED_FILE: Final = "sealed.keys"
 SHARED_FILE: Final = "tls/gossip.keys"  # in the directory of a local cluster
+KEY_BYTES: Final = 32
 SEALING_STEPS: Final = (1, 2, 3)  # accept the key, encrypt with it, refuse plain messages
 
 
@@ -57,9 +64,44 @@ def restore_choice(config: Config) -> "ChosenKeyFile":
 def gossip_keyring(config: Config) -> Keyring:
     """The keys to start with. Raises StartError if their file cannot be used."""
     try:
-        return load_keyring(PARAMETER, config.text(PARAMETER))
+        return _present_keys(config)
     except ValueError as error:
         raise StartError(str(error)) from error
+
+
+def _present_keys(config: Config) -> Keyring:
+    return load_keyring(PARAMETER, gossip_key_file(config))
+
+
+def share_gossip_keys(config: Config, service: Service, users: "Users") -> None:
+    """Gives a new member a key, and lets it hand that over or take another cluster's.
+
+    Raises:
+        StartError: the key cannot be stored.
+    """
+    file = service.state_directory / OWN_KEYS_FILE
+
+    def keep(keyring: Keyring) -> None:
+        if keyring == PLAIN:
+            file.unlink(missing_ok=True)
+        else:
+            replace_file(file, keyring.as_text().encode())
+        service.use_keys(keyring)
+
+    def handover() -> Handover | None:
+        # The owner's own key is never given away. Certificates may be all that guards a cluster with TLS.
+        if config.text(PARAMETER) or asks_members_for_tls(config, "tls-cluster"):
+            return None
+        if (password := users.password_for_joining()) is None:
+            return None
+        return Handover(service.keyring, password, keep, is_own(users.member_login))
+
+    service.handover = handover
+    if service.is_first_start and PARAMETER not in config.given and not gossip_key_file(config):
+        try:
+            keep(Keyring((secrets.token_bytes(KEY_BYTES),)))
+        except OSError as error:
+            raise StartError(f"cannot write the gossip key to {file}: {error.strerror}") from error
 
 
 def watch_gossip_keys(config: Config, service: Service, choice: "ChosenKeyFile") -> None:
@@ -70,9 +112,8 @@ def watch_gossip_keys(config: Config, service: Service, choice: "ChosenKeyFile")
     choice.drop_outdated()
 
     def use(_value: object) -> None:
-        path = config.text(PARAMETER)
-        keyring = load_keyring(PARAMETER, path)
-        choice.keep(path)
+        keyring = _present_keys(config)
+        choice.keep(config.text(PARAMETER))
         service.use_keys(keyring)
 
     def rewritten() -> None:
@@ -93,14 +134,13 @@ def take_sealing_step(config: Config, key: str, step: int) -> None:
     """
     texts = ["none\n", f"none\n{key}\n", f"{key}\nnone\n", f"{key}\n"]
     keyrings = list(map(Keyring.parse, texts))
-    present = load_keyring(PARAMETER, config.text(PARAMETER))
+    present = _present_keys(config)
     if present not in keyrings:
-        raise ValueError(f"this member already has another key, in {config.text(PARAMETER)}")
+        raise ValueError(f"this member already has another key, in {gossip_key_file(config)}")
 
     if keyrings.index(present) <= step:
-        file = Path(config.text("dir"), SEALED_FILE).absolute()
-        replace_file(file, texts[step].encode())
-        config.set_many([(PARAMETER, str(file))])
+        replace_file(Path(config.text("dir"), OWN_KEYS_FILE), texts[step].encode())
+        config.set_many([(PARAMETER, "")])
 
     # By the last step all members encrypt. From then on all of a launcher's processes use its one file.
     if step == SEALING_STEPS[-1] and (siblings := Siblings.of(config)) is not None:
@@ -184,11 +224,10 @@ async def reload_on_hangup(
     with trio.open_signal_receiver(signal.SIGHUP) as signals:
         task_status.started()
         async for _ in signals:
-            path = config.text(PARAMETER)
-            if not path:
+            if not gossip_key_file(config):
                 log.info("SIGHUP: nothing to reload, %s is not set", PARAMETER)
                 continue
             try:
-                service.use_keys(load_keyring(PARAMETER, path))
+                service.use_keys(_present_keys(config))
             except ValueError as error:
                 log.error("keeping the current gossip keys: %s", error)

@@ -396,7 +396,8 @@ def meet(session: Session, args: list[bytes]) -> Reply:
         except (PeerError, trio.TooSlowError) as error:
             raise CommandError(
                 f"ERR not applied: meeting {host}:{port} failed ({str(error) or 'no answer in time'}). Check"
-                f" that port {bus_port} is the cluster bus of a Grapevine member with the same gossip key"
+                f" that port {bus_port} is the cluster bus of a Grapevine member with the same password, and"
+                " the same gossip key if either has a gossip-key-file"
             ) from error
         except (MeetRefused, OSError, ValueError) as error:
             raise CommandError(f"ERR not applied: meeting {host}:{port} failed: {error}") from error

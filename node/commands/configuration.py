@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from client.login import MEMBER_USER
 from client.resp import as_bytes
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown
@@ -13,6 +14,7 @@ from node.commands.audit import parameter_values
 from node.commands.help import help_row
 from node.commands.secret_arguments import secret_parameters
 from node.config.config import Config, ConfigError, SetError
+from node.config.key_file import gossip_key_file
 from node.config.redis_conf import BY_ANY_NAME
 from node.config.siblings import Siblings
 from node.context import node_of, process_of
@@ -23,6 +25,8 @@ from node.replication.report import reset_syncs
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
+
+_ANNOUNCED_ADDRESS: Final = [f"cluster-announce-{each}" for each in ("ip", "port", "tls-port")]
 
 
 def get(session: Session, args: list[bytes]) -> Reply:
@@ -51,11 +55,28 @@ def _encoded_values(config: Config) -> dict[bytes, bytes]:
 
 def change(session: Session, args: list[bytes]) -> Reply:
     """CONFIG SET name value ...: all of them or none."""
+    pairs = pairs_of(args[2:])
     try:
-        process_of(session).config.set_many(pairs_of(args[2:]))
+        _guard_members_password(session, pairs)
+        process_of(session).config.set_many(pairs)
     except SetError as error:
         raise set_error(error) from None
     return OK
+
+
+def _guard_members_password(session: Session, pairs: list[tuple[str, str]]) -> None:
+    """Members send their password to each announced address, and to whoever has joined by the bus key."""
+    process = process_of(session)
+    config, user = process.config, process.users.members_user
+    has_password = user == MEMBER_USER or process.users.contains_password
+    if not config.is_member or not has_password or session.user.name == as_bytes(user):
+        return
+
+    guarded = [*_ANNOUNCED_ADDRESS, "gossip-key-file"] if gossip_key_file(config) else _ANNOUNCED_ADDRESS
+    for name, value in pairs:
+        if name.lower() in guarded and value != config.show(name.lower()):
+            reason = f"it decides who gets the members' password: log in as {user}, or set it at the start"
+            raise SetError(name, reason)
 
 
 def pairs_of(words: Sequence[bytes]) -> list[tuple[str, str]]:

@@ -9,14 +9,24 @@ import logging
 import os
 import stat
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from gossip.sealing import PLAIN, Keyring, KeyringError
 from node.config.config_file import read_typed
 
+if TYPE_CHECKING:
+    from node.config.config import Config
+
 log = logging.getLogger("grapevine.node")
 
 FILE_BYTES_MAX: Final = 16_384
+OWN_KEYS_FILE: Final = "sealed.keys"  # in a member's directory
+
+
+def gossip_key_file(config: "Config") -> str:
+    """The file that the owner has named, or else the member's own; '' if the cluster bus has no key."""
+    own = Path(config.text("dir"), OWN_KEYS_FILE)
+    return config.text("gossip-key-file") or (str(own) if own.exists() else "")
 
 
 def load_keyring(parameter: str, path: str) -> Keyring:

@@ -169,9 +169,9 @@ SECURITY_PARAMETERS: Final = (
     Parameter(
         "protected-mode", YesNo(), not _IS_IN_IMAGE,
         doc="Refuse clients of other machines while the user `default` needs no password. The machines of"
-        " the cluster's members get in. Existing connections are kept. A cluster bus without a key and"
-        " without `cluster-allow` admits only members and the hosts of `join`. In the image the default"
-        " is `no`.",
+        " the cluster's members get in while those run. Existing connections are kept. Without a password or"
+        " `cluster-allow`, only the hosts of `join` can join from elsewhere without the gossip key. In the"
+        " image the default is `no`.",
     ),
     Parameter(
         "rename-commands", NamePairs(), "", grapevine_only=True, confidential=True,
@@ -193,7 +193,7 @@ SECURITY_PARAMETERS: Final = (
         "gossip-key-file", _TEXT, "", grapevine_only=True, not_shared=LOCAL_FILE,
         doc="File with the keys that encrypt the cluster bus (AES-GCM). Each line holds 32, 48 or 64"
         " hexadecimal digits (`openssl rand -hex 32`), or `none` for unencrypted messages. The first key"
-        " encrypts; all keys decrypt. Setting it again or sending SIGHUP reloads the file. Empty: no"
-        " encryption.",
+        " encrypts; all keys decrypt. Setting it again or sending SIGHUP reloads the file. Empty: the"
+        " member's own `sealed.keys`. If you set it to empty, a first start makes no key.",
     ),
 )  # fmt: skip

@@ -22,6 +22,7 @@ import trio
 from client.tls import MEMBER_NAME, as_member, speak_tls, trusting
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import SetError, StartError
+from node.config.key_file import gossip_key_file
 from node.config.tls_parameters import (
     MEMBER_FILE,
     TLS_PARAMETERS,
@@ -133,7 +134,7 @@ class MemberTls:
         replicates = asks_members_for_tls(config, "tls-replication") or (only and config.is_member)
         is_asked = config.is_member and asks_members_for_tls(config, "tls-cluster")
         speaks = only or is_asked
-        if is_asked and not config.text("gossip-key-file"):
+        if is_asked and not gossip_key_file(config):
             raise ValueError(
                 "tls-cluster does not encrypt the cluster bus, which has its own keys: set gossip-key-file,"
                 " too"

@@ -7,6 +7,7 @@ from typing import Final
 
 from client.resp import as_bytes
 from node.config.config import Config
+from node.config.siblings import Siblings
 
 PARAMETERS: Final = (
     "repl-backlog-size",
@@ -132,7 +133,7 @@ def settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSetting
         cut_timeout_ms=config.integer("lease-ms") + hiccup_ms,
         connect_timeout_ms=config.integer("lease-ms"),
         user=config.text("masteruser"),
-        password=config.text("masterauth"),
+        password=_password(config),
         assumed_rdb_version={"7.2": 11, "7.4": 12, "8.6": 13}[config.text("repl-assumed-version")],
         backlog_bytes=backlog_bytes,
         window_bytes=max(backlog_bytes, min(limit_bytes, window_bytes_max or limit_bytes)),
@@ -140,3 +141,9 @@ def settings_of(config: Config, window_bytes_max: int = 0) -> ReplicationSetting
         throttles=config.flag("repl-throttling-enabled"),
         replicas_needed=max(1, copies_min - 1, config.integer("min-replicas-to-write")),
     )
+
+
+def _password(config: Config) -> str:
+    """A launcher's memcached node has a primary only if a client names one, so it sends no login."""
+    is_launched_alone = not config.is_member and Siblings.of(config) is not None
+    return "" if is_launched_alone else config.text("masterauth")

@@ -169,13 +169,16 @@ WAYS = {
         commands(f"up --engine memcached --threads 2 {TRUSTING}"), "11211", "11211 memcached", 11212
     ),
     "node": Way(commands("node --bind 0.0.0.0"), "6379", password_port=6379),
-    # Nobody hands a key to members that are started by hand, so their bus trusts its own machine.
     "node and router": Way(
         commands(
             f"node --cluster --port 7000 --bind 0.0.0.0 --dir node {PASSWORD}",
             f"router --join 127.0.0.1:7000 --bind 0.0.0.0 --dir router {PASSWORD}",
         ),
-        "6379 7000 16379 17000", locally="16379 bus, 17000 bus",
+        "6379 7000 16379 17000",
+    ),
+    "a member": Way(commands("node --cluster --port 7000 --bind 0.0.0.0"), "7000 17000", password_port=7000),
+    "a trusting member with a password": Way(
+        commands(f"node --cluster --port 7000 {TRUSTING} --set requirepass=secret"), "7000 17000"
     ),
     "setup": Way(by_setup, "6378 6379 7000 16379 17000"),
     "the image": Way(by_image("grapevine", "node", "--bind", "0.0.0.0"), "6379", "6379 redis", 6379),
@@ -250,7 +253,8 @@ def count_members(port=7000):
 
 
 def test_a_bus_without_a_key_admits_the_machines_that_its_owner_has_named(tmp_path):
-    node = f"node --cluster --port 7000 --bind 0.0.0.0 {PASSWORD} --join {host(OURS)}:7000"
+    keyless = f"{PASSWORD} --set gossip-key-file="
+    node = f"node --cluster --port 7000 --bind 0.0.0.0 {keyless} --join {host(OURS)}:7000"
     with machines(3), ExitStack() as stack:
         site = Site(tmp_path, stack)
         with inside(OURS):

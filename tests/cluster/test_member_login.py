@@ -6,6 +6,8 @@ import json
 import re
 import socket
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -16,7 +18,7 @@ from client.ports import free_ports
 from deploy.local.record import existing_record
 from deploy.local.shared_settings import by_key
 from gossip.state import STATE_FILE
-from tests.cluster.local import HERE, grapevine, kill_leftovers
+from tests.cluster.local import HERE, grapevine, kill_leftovers, raw
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -168,6 +170,55 @@ def test_no_reply_has_the_members_password(tmp_path: Path, kind: str) -> None:
             assert (b"PONG" in replies, secret in replies) == (True, False), port
     finally:
         kill_leftovers(tmp_path)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("kind", ["", "--drop-in", "--cluster-mode disabled", "--engine memcached"])
+def test_no_command_sends_the_members_password_to_a_clients_own_port(tmp_path: Path, kind: str) -> None:
+    shape = [] if "memcached" in kind else ["--shards", "1"]
+    words = ["--port", "0", *shape, *kind.split(), "--set", "user=default on >word ~* &* +@all"]
+    with ExitStack() as stack:
+        stack.callback(kill_leftovers, tmp_path)
+        started = grapevine("up", "--detach", "--dir", str(tmp_path), *words)
+        assert started.returncode == 0, started.stderr
+        plan = existing_record(tmp_path).plan(tmp_path)
+        ports = {plan.address_of(each.port).port for each in plan.processes()} | {plan.proxy_port} - {0}
+        listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        own = listener.getsockname()[1]
+
+        refused = [
+            f"CONFIG SET cluster-announce-port {own}",
+            f"GRAPEVINE CONFIG LOCAL Cluster-Announce-Port {own}",
+            f"CONFIG SET cluster-announce-tls-port {own}",
+            "CONFIG SET cluster-announce-ip 127.0.0.2",
+            'CONFIG SET gossip-key-file ""',
+            f"CONFIG SET masteruser default masterauth word cluster-announce-port {own}",
+        ]
+        for port in sorted(ports) if "memcached" not in kind else ():
+            for reply in raw(port, "AUTH word", *refused)[1:]:
+                assert "it decides who gets the members' password" in reply, (port, reply)
+
+        dialling = [f"CLUSTER MEET 127.0.0.1 {own} {own}", f"MIGRATE 127.0.0.1 {own} key 0 100"]
+        heard = b""
+        for port in sorted(ports):
+            with ThreadPoolExecutor(1) as pool:
+                first_words = pool.submit(first_words_at, listener)
+                raw(port, "AUTH word", "SET key value", *dialling, f"REPLICAOF 127.0.0.1 {own}")
+            heard += first_words.result()
+        assert by_key(plan.settings)["masterauth"].encode() not in heard
+
+
+def first_words_at(listener: socket.socket) -> bytes:
+    """What the next callers say before they need more than a PONG."""
+    heard = b""
+    listener.settimeout(1)
+    for _ in range(4):
+        with suppress(OSError), listener.accept()[0] as link:
+            link.settimeout(0.2)
+            heard += link.recv(1000)
+            link.sendall(b"+PONG\r\n")
+            heard += link.recv(1000)
+    return heard
 
 
 def replies_to_an_owner(port: int) -> bytes:

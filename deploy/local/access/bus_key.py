@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from deploy.local.access.password import make_password
 from deploy.local.member_states import has_outside_members
 from deploy.local.plan import MEMCACHED, ClusterPlan
-from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER, SEALED_FILE, SHARED_FILE
+from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER, SHARED_FILE
+from node.config.key_file import OWN_KEYS_FILE
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -22,7 +23,7 @@ def uses_bus_key_file(plan: ClusterPlan, config: Config) -> bool:
     """Whether all processes get that file. After `grapevine seal`, an empty setting no longer prevents it."""
     if config.text(PARAMETER) or not bus_key_file(plan.directory).exists():
         return False
-    return PARAMETER not in config.given or any(plan.directory.glob(f"*/{SEALED_FILE}"))
+    return PARAMETER not in config.given or any(plan.directory.glob(f"*/{OWN_KEYS_FILE}"))
 
 
 def make_bus_key(plan: ClusterPlan, config: Config, before: ClusterPlan | None) -> str:
