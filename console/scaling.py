@@ -60,7 +60,7 @@ async def plan_scale(fields: Mapping[str, str], members: Views) -> ConfirmedActi
         raise ActionFailed(str(error)) from None
     if found is None:
         raise ActionFailed(f"the cluster has {shape} already")
-    words = ["scale", "--dir", str(directory), "--shards", str(shape.shards)]
+    words = ["scale", "--yes", "--dir", str(directory), "--shards", str(shape.shards)]
     words += ["--replicas", str(shape.replicas)]
     text = f"The cluster goes {found.text}. It stays available."
     if shape.nodes < len(nodes):

@@ -32,7 +32,7 @@ PAUSE_MS_MIN: Final = 125
 PAUSE_MS_MAX: Final = 2_000
 NEEDS_KEY: Final = (  # a member tells a sender without its key nothing
     ". Give this member the masteruser and masterauth of that cluster. If it has a gossip-key-file, also name"
-    " a copy with --set gossip-key-file=FILE: grapevine up and setup keep it as tls/gossip.keys in their --dir"
+    " a copy with --set gossip-key-file=FILE: grapevine up and setup keep it as DIR/tls/gossip.keys"
 )
 
 _log = logging.getLogger("grapevine.gossip")

@@ -115,8 +115,8 @@ class LocalPlatform:
             return StepOutcome(str(error), final=True)
         await self.configure(plan, step.config)
         words = [
-            "up", "--detach", "--fork", "--dir", str(plan.directory), "--host", plan.host, "--port",
-            str(plan.port),
+            "up", "--yes", "--detach", "--fork", "--dir", str(plan.directory), "--host", plan.host,
+            "--port", str(plan.port),
         ]  # fmt: skip
         if plan.engine == MEMCACHED:  # its usual limit comes by the command line, too
             words += ["--engine", MEMCACHED, "--nodes", str(shape.shards)]
@@ -180,7 +180,7 @@ class LocalPlatform:
 
     async def scale(self, step: Scale) -> StepOutcome:
         """Scales in a process that outlives the manager. A restarted manager waits for it."""
-        words = ["scale", "--dir", str(step.plan.directory)]
+        words = ["scale", "--yes", "--dir", str(step.plan.directory)]
         if step.plan.engine == MEMCACHED:
             words += ["--nodes", str(step.shards)]
         else:

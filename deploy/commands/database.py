@@ -80,7 +80,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
             _check(plan, options, screen)
         if options.dry_run:
             return 0
-        if plan is not None and not screen.goes_on():
+        if plan is not None and not screen.goes_on_harmlessly():
             return 1
 
         # Before the change, so that no client meets a refusal in between.

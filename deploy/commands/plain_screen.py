@@ -66,10 +66,14 @@ class PlainScreen:
         return not findings or self.goes_on()
 
     def goes_on(self) -> bool:
-        """After a warning: asks a person at a terminal, if `asks` is set. A script always goes on."""
+        """After a warning: asks, unless --yes has answered. No answer is a no, also in a script."""
         self.quiet()
+        return not self.asks or self.confirm("go on")
+
+    def goes_on_harmlessly(self) -> bool:
+        """Before a change that destroys nothing: asks only a person at a terminal."""
         is_seen = sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
-        return not (self.asks and is_seen) or self.confirm("go on")
+        return not is_seen or self.goes_on()
 
     def confirm(self, verb: str) -> bool:
         """Asks whether to do something, such as `delete`. Reports a failure unless the user types yes."""
