@@ -32,7 +32,7 @@ REMEDIES: Final[Mapping[ProblemKind, str]] = {
     ProblemKind.TIER_FAILED: "Repair the disk. Restart the node once another copy of its shard is primary.",
     ProblemKind.TIER_FILE_SYSTEM_FULL: "It holds less than tiering-max-bytes allows. Free some space.",
     ProblemKind.MEMORY_NEARLY_FULL: "Writes fail when it is full. Raise maxmemory, add a shard, or allow"
-    " eviction: maxmemory-policy allkeys-lru.",
+    " the eviction of any key: maxmemory-policy allkeys-s3fifo.",
     ProblemKind.CLIENTS_NEARLY_FULL: "Check the client list. If the connections are expected, raise"
     " maxclients.",
     ProblemKind.BEHIND_SOURCE: "Readers get old data. Check the source and the link to it."

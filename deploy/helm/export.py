@@ -23,15 +23,18 @@ RULES: Final = CHART / "parameters.json"
 OLDEST: Final = "1.25.0"  # kustomize cannot detect the Kubernetes version, so target the oldest
 HEADER: Final = "# Generated from deploy/helm/grapevine by `python -m deploy.helm.export`.\n"
 
-_BASE: Final = "gossip.existingSecret=grapevine-gossip,rbac.create=false,serviceAccount.create=false"
+_BASE: Final = (
+    "gossip.existingSecret=grapevine-gossip,rbac.create=false,serviceAccount.create=false,"
+    "persistence.size=128Mi"  # kubectl cannot apply another size to an installed StatefulSet
+)
 _ACCESS: Final = "rbac.create=true,serviceAccount.create=true"
 # The values that make the chart equal to each directory, in addition to _BASE.
 VALUES: Final = {
     "base": "architecture=cluster",
-    "disk": "persistence.enabled=true",
+    "disk": "persistence.enabled=true,persistence.size=2Gi",
     "large": "shards=6,replicasPerShard=2,memoryPercent=80,resources.requests.cpu=2000m,"
     "resources.limits.memory=16Gi,persistence.storageClass=fast,router.storageClass=",
-    "manage": f"architecture=manage,manage.existingSecret=grapevine-manage,{_ACCESS}",
+    "manage": f"architecture=manage,manage.existingSecret=grapevine-manage,persistence.size=20Gi,{_ACCESS}",
     "memcached": "architecture=memcached,maxmemory=700mb",
     "plain": "architecture=replication",
     "proxy": "architecture=proxy",

@@ -44,7 +44,7 @@ from node.config.redis_conf import (
     OUTDATED,
     instead_of_module,
 )
-from node.config.redis_defaults import DEFAULTS
+from node.config.redis_defaults import defaults_for
 from node.config.size_advice import size_advice
 
 Apply: TypeAlias = Callable[[Value], None]
@@ -190,7 +190,7 @@ class Config:
             shown = list(problems.values())[:_PROBLEMS_SHOWN]
             more = len(problems) - len(shown)
             raise ConfigError("\n".join([*shown, f"and {more} more"] if more else shown))
-        for name, value in DEFAULTS[defaults].items():
+        for name, value in defaults_for(config, defaults).items():
             if name not in config.given:
                 config._load_value(name, value, "default", problems, in_file=True)
         if config.text("replicaof") and config.is_member:

@@ -229,10 +229,10 @@ MEMORY_PARAMETERS = (
         " 128kb count as 128kb. 0: no limit.",
     ),
     Parameter(
-        "maxmemory-policy", Choice(EVICTION_POLICIES), "allkeys-s3fifo",
+        "maxmemory-policy", Choice(EVICTION_POLICIES), "volatile-s3fifo",
         doc="Which keys the node evicts at `maxmemory` (docs/operate/memory.md). `s3fifo` keeps scans from"
         " displacing popular keys; the others work as in Redis. `noeviction` refuses writes that could need"
-        " memory.",
+        " memory. A stand-alone node with a port for memcached has the default `allkeys-s3fifo`.",
     ),
     Parameter(
         "maxmemory-samples", Integer(1, 64), 16,

@@ -35,7 +35,7 @@ DIFFERENCES: Final = (
         lambda config: not config.flag("appendonly"),
     ),
     Difference(
-        "maxmemory-policy", "noeviction", "the node evicts any key at maxmemory",
+        "maxmemory-policy", "noeviction", "the node evicts keys with a TTL at maxmemory",
         lambda config: config.file is not None or config.integer("maxmemory") > 0,
     ),
     Difference(
@@ -50,6 +50,13 @@ DEFAULTS: Final[Mapping[str, Mapping[str, str]]] = {
     "redis": _OF_REDIS,
     "redis-image": _OF_REDIS | {"protected-mode": "no"},
 }
+
+
+def defaults_for(config: Config, name: str) -> Mapping[str, str]:
+    """The values of `--defaults NAME`. A node for memcached's clients evicts any item, as memcached does."""
+    ports = config.integer("memcached-port"), config.integer("memcached-tls-port")
+    is_memcached = not config.is_member and (any(ports) or config.text("memcached-unixsocket"))
+    return {"maxmemory-policy": "allkeys-s3fifo", **DEFAULTS[name]} if is_memcached else DEFAULTS[name]
 
 
 def differing_defaults(config: Config, preset: Container[str] = ()) -> Iterator[str]:

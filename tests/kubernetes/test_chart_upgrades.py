@@ -148,6 +148,42 @@ def test_memory_cannot_outgrow_the_volumes(release):
         release.render("dropIn=true,persistence.size=2Gi,resources.limits.memory=16Gi")
 
 
+@pytest.mark.parametrize(
+    ("values", "size"),
+    [
+        ("shards=1", "1Gi"),
+        ("resources.limits.memory=8Gi", "7Gi"),
+        ("maxmemory=900mb,resources.limits.memory=8Gi", "2Gi"),
+        ("tiering.size=10Gi", "11Gi"),
+        ("config.value-compression=yes", "4Gi"),
+    ],
+)
+def test_a_new_volume_fits_the_last_copy(release, values, size):
+    release.apply(values)
+    assert release.nodes()["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"] == {
+        "storage": size
+    }
+
+
+def test_an_installed_volume_stays_unless_the_last_copy_outgrows_it(release):
+    release.apply("resources.limits.memory=2Gi")
+    assert "storage: 2Gi" in release.render("resources.limits.memory=512Mi")
+    with pytest.raises(HelmError, match="installed: 2Gi, wanted: 4Gi"):
+        release.render("resources.limits.memory=4Gi")
+
+
+def test_a_release_with_the_former_size_can_be_upgraded(release):
+    release.apply("persistence.size=128Mi")
+    assert "storage: 1Gi" not in release.render("shards=3")
+
+
+def test_forgotten_values_of_a_drop_in_are_named_first(release):
+    release.apply("dropIn=true,persistence.size=4Gi,persistence.storageClass=fast")
+    with pytest.raises(HelmError, match="dropIn=true.*repeat its values") as refusal:
+        release.render("image.tag=next")
+    assert "delete" not in str(refusal.value)
+
+
 def test_persistence_cannot_begin_on_volumes_without_room(release):
     release.apply("shards=1")
     release.orphan_pods(claims="128Mi")

@@ -64,7 +64,7 @@ router:
 persistence:
   enabled: null # also keep the cached data on the volume: false, or true with dropIn
   save: null # the snapshot rule, as seconds and changes: 60 1, or Redis's with dropIn
-  size: "" # of each node: 128Mi, or 2Gi when enabled. Allow twice maxmemory. Of the manager: 20Gi
+  size: "" # of each node: room for one copy of its data, or 2Gi when enabled, where it needs twice maxmemory. Of the manager: 20Gi
   storageClass: ""
   labels: {}
   annotations: {}

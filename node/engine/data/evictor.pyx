@@ -179,6 +179,8 @@ cdef class Evictor(WriteGuard):
             self.value_bytes_max = INT64_MAX
         self.guards = self.limit_bytes > 0 or self.has_quotas
         self.refusal = b"OOM command not allowed when used memory > '%b'." % (b"memory-limit" if by_ceiling else b"maxmemory")
+        if self.policy == EVICT_S3FIFO and self.volatile_only:  # Redis's policies keep Redis's text
+            self.refusal += b" Keys without a TTL are kept: maxmemory-policy allkeys-s3fifo evicts them too."
         if self.keyspace.compressor is not None:
             self.keyspace.compressor.set_limit(self.limit_bytes, self.evicts)
 

@@ -64,3 +64,33 @@ def test_the_terminal_and_the_log_both_get_the_warning(tmp_path: Path) -> None:
     with process("node", *words, log=terminal):
         wait_until(lambda: log.exists() and "ready" in log.read_text())
     assert [each.read_text().count("write: save 3600 1") for each in (terminal, log)] == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("settings", "policy"),
+    [
+        ([], "volatile-s3fifo"),
+        (["memcached-port=11211"], "allkeys-s3fifo"),
+        (["memcached-unixsocket=memcached.sock"], "allkeys-s3fifo"),
+        (["memcached-port=11211", "maxmemory-policy=noeviction"], "noeviction"),
+        (["memcached-port=11211", "cluster-enabled=yes"], "volatile-s3fifo"),
+    ],
+)
+def test_only_a_memcached_node_evicts_any_key_by_default(settings: list[str], policy: str) -> None:
+    assert Config.load(None, settings).text("maxmemory-policy") == policy
+
+
+@pytest.mark.slow
+def test_a_full_node_keeps_its_keys_without_a_ttl_and_names_the_other_policy(tmp_path: Path) -> None:
+    port, log = free_ports(1).start, tmp_path / "log"
+    words = ("--port", str(port), "--dir", str(tmp_path), "--set", "maxmemory=2mb")
+    with process("node", *words, log=log), redis.Redis(port=port) as client:
+        wait_until(lambda: "ready" in log.read_text())
+        client.rpush("queue", "job")
+        for number in range(400):
+            client.set(f"page:{number}", bytes(10_000), ex=100)
+        assert client.info("stats")["evicted_keys"] > 100
+
+        with pytest.raises(redis.OutOfMemoryError, match="maxmemory-policy allkeys-s3fifo"):
+            [client.set(f"row:{number}", bytes(10_000)) for number in range(400)]
+        assert client.exists("queue", "row:0") == 2

@@ -72,7 +72,32 @@ would lose against free resources. tests/kubernetes/test_placement.py checks the
 {{/* The size of a node's volume, or of the manager's. */}}
 {{- define "grapevine.volumeSize" -}}
 {{- $layout := include "grapevine.layout" . | fromYaml }}
-{{- .Values.persistence.size | default (eq $layout.kind "manage" | ternary "20Gi" ($layout.onDisk | ternary "2Gi" "128Mi")) }}
+{{- if .Values.persistence.size }}{{ .Values.persistence.size }}
+{{- else if eq $layout.kind "manage" }}20Gi
+{{- else if $layout.onDisk }}2Gi
+{{- else }}{{ include "grapevine.lastCopySize" . }}
+{{- end }}
+{{- end }}
+
+{{/*
+Room for the snapshot that the last copy of a shard writes when its pod ends, and 128Mi for the rest.
+Kubernetes cannot change an installed size. So one that is enough stays, and so does the 128Mi of a release from before 0.13.
+*/}}
+{{- define "grapevine.lastCopySize" -}}
+{{- $data := add (include "grapevine.maxmemoryBytes" .) (dig "size" "" (.Values.tiering | default dict) | default "0" | include "grapevine.bytes") }}
+{{- if include "grapevine.compresses" . }}{{ $data = mul 4 $data }}{{ end }}
+{{- $rest := include "grapevine.bytes" "128Mi" | int64 }}
+{{- $size := printf "%dGi" (divf (add $data $rest) (include "grapevine.bytes" "1Gi") | ceil | int64) }}
+{{- range include "grapevine.installedNodes" . | fromJson | dig "spec" "volumeClaimTemplates" list }}
+{{- $installed := include "grapevine.bytes" .spec.resources.requests.storage | int64 }}
+{{- if or (eq $installed $rest) (ge $installed (add $data $rest)) }}{{ $size = .spec.resources.requests.storage }}{{ end }}
+{{- end }}
+{{- $size }}
+{{- end }}
+
+{{/* Not empty with value-compression. The files then hold up to four times as much as the memory. */}}
+{{- define "grapevine.compresses" -}}
+{{- if has (get (.Values.config | default dict) "value-compression" | toString | lower) (list "yes" "true") }}true{{ end }}
 {{- end }}
 
 {{/* Takes (list $ NAME CLASS SIZE). A class of nil means persistence.storageClass. */}}

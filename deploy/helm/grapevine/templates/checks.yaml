@@ -60,7 +60,7 @@
   "set persistence.size to twice maxmemory: the default suits a memory limit of up to 1Gi"
     (and $layout.onDisk (not $v.persistence.size) (or (not $limit) (gt $limit 1073741824)))
   "set persistence.size to eight times maxmemory: with value-compression, the files hold up to four times as much"
-    (and $layout.onDisk (not $v.persistence.size) (has (get ($v.config | default dict) "value-compression" | toString | lower) (list "yes" "true")))
+    (and $layout.onDisk (not $v.persistence.size) (include "grapevine.compresses" .))
   "set persistence.size to twice the sum of maxmemory and tiering.size"
     (and $layout.onDisk (not $v.persistence.size) $tier.size)
   "tiering.storageClass needs tiering.size"
@@ -110,11 +110,6 @@
 {{- end }}
 
 {{- with include "grapevine.installedNodes" . | fromJson }}
-{{- $wanted := include "grapevine.fixed" $ }}
-{{- $installed := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "metadata" "annotations" "grapevine/fixed" $wanted }}
-{{- if ne $installed $wanted }}
-{{- fail (printf "a running release cannot change from (%s) to (%s): repeat its values, or install a second release and migrate the data" $installed $wanted) }}
-{{- end }}
 {{- /* Under the manifests of 0.8, pods divide the new number of pods by their old number of copies. */}}
 {{- $copies := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "REPLICAS" "0" | add1 }}
 {{- if and (lt (int $layout.nodes) (int .spec.replicas)) (lt (max 1 (div $layout.nodes $copies)) (int64 $layout.shards)) }}

@@ -4,6 +4,15 @@
 {{- $space := .Release.Namespace }}
 {{- $size := include "grapevine.volumeSize" . }}
 
+{{- /* First of all, because forgotten values also change the volumes, and nobody should delete a StatefulSet for that. */}}
+{{- if include "grapevine.installedNodes" . | fromJson }}
+{{- $wanted := include "grapevine.fixed" . }}
+{{- $installed := lookup "v1" "ConfigMap" $space $name | dig "metadata" "annotations" "grapevine/fixed" $wanted }}
+{{- if ne $installed $wanted }}
+{{- fail (printf "a running release cannot change from (%s) to (%s): repeat its values, or install a second release and migrate the data" $installed $wanted) }}
+{{- end }}
+{{- end }}
+
 {{- $claims := dict }}
 {{- if eq $layout.kind "manage" }}{{ $_ := set $claims (print $name "-manage") (list . "data" nil $size) }}
 {{- else if not $layout.memcached }}{{ $_ := set $claims $name (list . "state" nil $size) }}
