@@ -149,6 +149,7 @@ class ClusterPages:
                 del self._user_views[login]
                 if each.survey is not None and now_s - each.at_s < IDLE_S:  # a hidden tab does not poll
                     self._user_views[login] = UserView(at_s=each.at_s, survey=each.survey)
+
         cached = self._user_views.setdefault(session.login, UserView(at_s=now_s))
         async with cached.lock:
             if trio.current_time() - cached.at_s >= FRESH_S or not cached.members:
@@ -157,6 +158,7 @@ class ClusterPages:
                 if len(reasons) == len(found):
                     locked = any("NOAUTH" in each or "WRONGPASS" in each for each in reasons)
                     raise HttpRefusal(401 if locked else 502, "; ".join(reasons))
+
                 views = [each for each in found.values() if isinstance(each, NodeView)]
                 samples = await run_in_slices(samples_of(views))
                 rates = {
@@ -164,6 +166,7 @@ class ClusterPages:
                 }
                 may_read = not any(refused for _, refused in map(refusals_of, views))
                 elections = self._history.elections(views) if may_read else []
+
                 # Many shards times many namespaces take long, and a router must go on voting and forwarding.
                 state = await trio.to_thread.run_sync(build_state, found, rates, elections)
                 cached.state = state | {"denied": await denied_commands(found)}

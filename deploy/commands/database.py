@@ -42,6 +42,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         " are served. See docs/use/endpoints.md."
     )
     actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
+
     spread = actions.add_parser("spread", help="let a database use all shards, as a cache should")
     spread.add_argument(
         "--watch", type=whole_number, default=3, metavar="S",
@@ -51,8 +52,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--split-batches", action="store_true",
         help=f"first set {SPLITS} yes, which set_many and redis-py's pipeline() need in a spread database",
     )  # fmt: skip
+
     whole = actions.add_parser("whole", help="put a database on one shard, where any keys work together")
     whole.set_defaults(watch=0, split_batches=False)
+
     for each in (spread, whole):
         each.add_argument("number", type=database, metavar="N", help="the database")
         each.add_argument(

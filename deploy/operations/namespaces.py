@@ -104,10 +104,11 @@ async def check_quotas(
 ) -> list[Finding]:
     """What it does to the existing keys if the namespace `name` becomes `new`, or ends for None."""
     members = await observe_all(members)  # the console's views can be older than the keys
-    shards, old = ClusterView.of(members).shards(), present.get(name)
+    shards = ClusterView.of(members).shards()
     if not shards:
         raise Failed("no primary answers: see grapevine status")
 
+    old = present.get(name)
     after = [each for each in {**present, name: new}.values() if each is not None]
 
     findings = []
@@ -150,7 +151,8 @@ async def _check_quota(
     members: Views, definition: Definition, definitions: Sequence[Definition], *, is_known: bool
 ) -> list[Finding]:
     """`is_known`: the namespace keeps its keys, so the nodes have its figures."""
-    shards, holdings = ClusterView.of(members).shards(), []
+    shards = ClusterView.of(members).shards()
+    holdings = []
     with trio.move_on_after(COUNT_S):
         async with trio.open_nursery() as nursery:
             for view in shards:
@@ -186,7 +188,8 @@ async def _count(
 
     A refusal or a failure leaves `found` not whole. So do search indexes, of which a key's size has no share.
     """
-    database, (prefix, *others) = definition.database, _prefixes(definition)
+    database = definition.database
+    prefix, *others = _prefixes(definition)
     glob = b"*" if others else re.sub(rb"[*?[\\]", rb"\\\g<0>", prefix) + b"*"
     owner = _owners(definitions, database)
 
@@ -206,7 +209,8 @@ async def _count(
                 own = [key for key in keys if owner(key) == definition.name]
                 replies = await node.pipeline([encode_command("MEMORY", "USAGE", key) for key in own])
                 sizes = [each for each in replies if isinstance(each, int)]
-                found.keys, found.bytes = found.keys + len(sizes), found.bytes + sum(sizes)
+                found.keys += len(sizes)
+                found.bytes += sum(sizes)
                 if any(isinstance(each, ErrorReply) for each in replies):
                     return
                 has_ended = cursor == b"0"

@@ -54,6 +54,7 @@ def check_signature(
     found = _AUTHORIZATION.match(headers.get("authorization", ""))
     if found is None:
         raise Fault("MissingAuthenticationToken", "the request is not signed (signature version 4)", 403)
+
     key, day, signed_region, signed_service, names, signature = found.groups()
     secret = secrets.get(key)
     if secret is None:
@@ -63,6 +64,7 @@ def check_signature(
             " start, or use a key of its --credentials file",
             403,
         )
+
     if signed_service != service:
         raise Fault(
             "SignatureDoesNotMatch",
@@ -76,6 +78,7 @@ def check_signature(
             f" start grapevine manage with --region {signed_region}",
             403,
         )
+
     stamp = headers.get("x-amz-date", "")
     try:
         signed_at = datetime.strptime(stamp, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
@@ -90,12 +93,14 @@ def check_signature(
             " synchronize the clocks",
             403,
         )
+
     signed = names.split(";")
     if "host" not in signed:
         raise Fault("IncompleteSignature", "the header Host must be signed", 403)
     digest = headers.get("x-amz-content-sha256")
     if digest is not None and digest != hashlib.sha256(body).hexdigest():
         raise Fault("SignatureDoesNotMatch", "X-Amz-Content-SHA256 does not match the body", 403)
+
     signer = SigV4Auth(Credentials(key, secret), service, region)
     request = AWSRequest(
         method=method,
@@ -106,6 +111,7 @@ def check_signature(
     # botocore would skip headers that it never signs itself; the Java SDK 1 signs User-Agent.
     signer.headers_to_sign = lambda _request: request.headers
     request.context["timestamp"] = stamp
+
     wanted = signer.signature(signer.string_to_sign(request, signer.canonical_request(request)), request)
     if not hmac.compare_digest(wanted, signature):
         raise Fault(

@@ -94,7 +94,8 @@ SENT_BY_PROXIES: Final = frozenset(
 
 _NETWORKS: Final = Networks()
 
-# As in Redis's image: a container's clients all come from elsewhere, and its published ports say who may.
+# Protected mode is off in the image, as in Redis's. A container has no local clients, and only the ports that
+# its owner publishes can be reached.
 _IS_IN_IMAGE: Final = os.environ.get("GRAPEVINE_DEFAULTS") == "redis-image"
 
 SECURITY_PARAMETERS: Final = (
