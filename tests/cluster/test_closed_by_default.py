@@ -139,6 +139,7 @@ class Way(NamedTuple):
     elsewhere: str = ""
     password_port: int = 0
     locally: str = ""
+    password_command: str = "ACL SETUSER default >secret"
 
 
 PASSWORD = "--set masterauth=secret --set requirepass=secret"
@@ -176,7 +177,10 @@ WAYS = {
         ),
         "6379 7000 16379 17000",
     ),
-    "a member": Way(commands("node --cluster --port 7000 --bind 0.0.0.0"), "7000 17000", password_port=7000),
+    "a member": Way(
+        commands("node --cluster --port 7000 --bind 0.0.0.0"),
+        "7000 17000", "", 7000, "", "CONFIG SET requirepass secret",
+    ),
     "a trusting member with a password": Way(
         commands(f"node --cluster --port 7000 {TRUSTING} --set requirepass=secret"), "7000 17000"
     ),
@@ -217,7 +221,7 @@ def test_strangers_are_served_only_what_is_listed(name, tmp_path):
         wide = sorted({each.port for each in listeners(OURS) if each.is_wide})
         elsewhere = served_elsewhere(OURS, THEIRS, tmp_path)
         if way.password_port:
-            wait_until(lambda: reply_of(way.password_port, "ACL SETUSER default >secret"))
+            wait_until(lambda: reply_of(way.password_port, way.password_command))
         locally = served_to_another_user(OURS, tmp_path)
 
     assert (" ".join(map(str, wide)), elsewhere, locally) == (

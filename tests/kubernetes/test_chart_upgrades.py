@@ -179,7 +179,7 @@ def test_a_release_with_the_former_size_can_be_upgraded(release):
 
 def test_forgotten_values_of_a_drop_in_are_named_first(release):
     release.apply("dropIn=true,persistence.size=4Gi,persistence.storageClass=fast")
-    with pytest.raises(HelmError, match="dropIn=true.*repeat its values") as refusal:
+    with pytest.raises(HelmError, match=r"dropIn=true.*repeat its values") as refusal:
         release.render("image.tag=next")
     assert "delete" not in str(refusal.value)
 
