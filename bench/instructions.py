@@ -45,7 +45,7 @@ from node.config.config import Config
 from node.engine.requests.session import Session
 from node.server import Node
 
-node = Node(Config.load(None, ["maxmemory=2mb"]))
+node = Node(Config.load(None, ["maxmemory=2mb", "maxmemory-policy=allkeys-s3fifo"]))
 while not node.engine.ticks_per_us:
     node.pump.run(0, 0)
     time.sleep(0.02)

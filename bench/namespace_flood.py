@@ -45,6 +45,7 @@ PAGE_READS: Final = 200  # in one round
 PATIENCE_S: Final = 60.0
 SETTINGS: Final = (
     f"maxmemory={MEMORY_BYTES}",
+    "maxmemory-policy=allkeys-s3fifo",
     "appendonly=yes",
     "write-durability=quorum",
     "router-mode=proxy",

@@ -65,7 +65,7 @@ class _Primary:
 @contextmanager
 def _primary(directory: Path, namespaces: int) -> Iterator[_Primary]:
     lines = " ; ".join(f"team{at:02} PREFIX team{at:02}: MAXMEMORY 50%" for at in range(namespaces))
-    settings = ["maxmemory=1gb", f"namespace={lines}"]
+    settings = ["maxmemory=1gb", "maxmemory-policy=allkeys-s3fifo", f"namespace={lines}"]
     with (
         grapevine_cluster(directory / str(namespaces), settings, shards=1, replicas=0) as (port, _),
         Client(port) as client,

@@ -105,7 +105,7 @@ def page_lines(data: Mapping[str, Any]) -> list[str]:
         "### A full shard",
         "",
         f"The load goes to {SHARD}. Redis and Valkey run in cluster mode and evict by LRU, and Grapevine by"
-        " its default policy. All four processes count. Each server's `maxmemory` is what it needs for about"
+        " S3-FIFO. All four processes count. Each server's `maxmemory` is what it needs for about"
         " the same keys, but the peers count their clients' buffers against it. TLS is for clients only.",
         "",
         *_table(costs, versions, shards=True),

@@ -75,8 +75,8 @@ class Deployment:
         settings = {"repl-diskless-sync-delay": "0"}
         if shape.log:
             settings |= {"appendonly": "yes", "auto-aof-rewrite-percentage": "0"}
-        if shape.evicting and not (shape.shard and kind.ours):  # our shards keep their default policy
-            settings["maxmemory-policy"] = "allkeys-lru"
+        if shape.evicting:
+            settings["maxmemory-policy"] = "allkeys-s3fifo" if shape.shard and kind.ours else "allkeys-lru"
         if shape.shard:
             settings |= {"requirepass": PASSWORD, "masterauth": PASSWORD}
             kind = replace(in_cluster(kind), greeting=encode_command("AUTH", PASSWORD))

@@ -28,6 +28,7 @@ KEYS = 400
 @pytest.fixture
 async def address(nursery, tmp_path):
     _, address = await start_node(nursery, tmp_path)
+    await call(address, "CONFIG", "SET", "maxmemory-policy", "allkeys-s3fifo")
     await call(address, "MSET", *(word for number in range(KEYS) for word in (f"k{number}", "v" * 20_000)))
     return address
 

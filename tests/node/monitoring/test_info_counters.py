@@ -191,7 +191,7 @@ def test_resetstat_puts_every_counter_back() -> None:
             its.call(b"REPLICAOF", b"127.0.0.1", b"%d" % primary.port)
             wait_until(lambda: info(wire).get("connected_slaves") == "1", "a replica")
             wait_until(lambda: info(its)["master_link_status"] == "up", "its link")
-        wire.call(b"CONFIG", b"SET", b"maxmemory", b"100kb")
+        wire.call(b"CONFIG", b"SET", b"maxmemory", b"100kb", b"maxmemory-policy", b"allkeys-s3fifo")
         wire.pipeline([[b"SET", b"%d" % number, b"v" * 1000] for number in range(300)])
         play(wire, "|".join(SCENES.values()))
         moving = [*COUNTERS, "total_net_output_bytes", "total_net_repl_output_bytes", "sync_full"]
