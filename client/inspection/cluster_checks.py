@@ -304,8 +304,7 @@ def _full_containers(shards: Sequence[NodeView]) -> Iterator[Finding]:
     full = []
     for view in shards:
         ceiling_bytes, maxmemory = view.number("memory_limit_for_data"), view.number("maxmemory")
-        keeps_keys = view.info.get("maxmemory_policy") == "noeviction"
-        refuses = not maxmemory or (keeps_keys and ceiling_bytes < maxmemory)
+        refuses = not maxmemory or (view.keeps_its_keys and ceiling_bytes < maxmemory)
         if refuses and view.number("used_memory") >= NEARLY_FULL * ceiling_bytes > 0:
             full.append(view)
     if full:

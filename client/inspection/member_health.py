@@ -164,7 +164,7 @@ def resource_problems(view: NodeView) -> Iterator[ProblemKind]:
         yield ProblemKind.TIER_FAILED
     elif info.get("tiering_file_system_full") == "1":
         yield ProblemKind.TIER_FILE_SYSTEM_FULL
-    if view.fullness >= NEARLY_FULL and info.get("maxmemory_policy") == "noeviction":
+    if view.fullness >= NEARLY_FULL and view.keeps_its_keys:
         yield ProblemKind.MEMORY_NEARLY_FULL
     if view.number("connected_clients") >= NEARLY_FULL * view.number("maxclients") > 0:
         yield ProblemKind.CLIENTS_NEARLY_FULL

@@ -36,6 +36,7 @@ from gossip.slots import SLOT_COUNT
 from node.engine.requests.reply import POLL_NAME
 
 COLD_KEY_BYTES = 52  # the RAM for a short key whose value is on disk
+FEW_KEYS: Final = 0.02  # as a share of all
 POLL_TIMEOUT_MS: Final = 2_000  # below the default, because one frozen member delays the whole poll
 USERS_SINCE: Final = (0, 9)
 NO_ENDPOINTS: Final = EndpointPorts()
@@ -144,6 +145,20 @@ class NodeView:
         if "tiering_state" in self.info:  # keys stay in RAM, and can fill it while the disk has room
             return max(part, self.keys * COLD_KEY_BYTES / self.number("maxmemory"))
         return part
+
+    def evictable_keys(self, policy: str = "") -> int:
+        """How many of its keys a maxmemory-policy may evict; by default its own."""
+        policy = policy or self.info.get("maxmemory_policy", "")
+        if not policy.startswith("volatile-"):
+            return 0 if policy == "noeviction" else self.keys
+        lines = (self.info[f"db{number}"] for number in keys_by_database(self.info))
+        return sum(int(line.partition("expires=")[2].partition(",")[0] or 0) for line in lines)
+
+    @property
+    def keeps_its_keys(self) -> bool:
+        """Whether its policy can free so little that it refuses writes when it is full."""
+        is_off = self.info.get("maxmemory_policy") == "noeviction"
+        return is_off or self.evictable_keys() < FEW_KEYS * self.keys
 
     @property
     def compression_factor(self) -> float:

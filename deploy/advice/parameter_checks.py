@@ -152,24 +152,18 @@ def _takes_writes(view: NodeView) -> bool:
     return view.role == "primary" and bool(view.owned or not view.cluster)
 
 
-def _evictable_keys(view: NodeView, policy: str) -> int:
-    databases = (line for name, line in view.info.items() if name[:2] == "db" and name[2:].isdecimal())
-    expiring = sum(int(line.partition("expires=")[2].partition(",")[0] or 0) for line in databases)
-    return 0 if policy == "noeviction" else expiring if policy.startswith("volatile-") else view.keys
-
-
 def _evicted_keys(view: NodeView, values: Mapping[str, str]) -> float:
     """About how many keys a primary evicts at once with these parameters."""
     if not _takes_writes(view):
         return 0
-    return min(view.keys * max(0, _excess(view, values)), _evictable_keys(view, values["maxmemory-policy"]))
+    return min(view.keys * max(0, _excess(view, values)), view.evictable_keys(values["maxmemory-policy"]))
 
 
 def _data_troubles(view: NodeView, values: Mapping[str, str], replicas: int) -> list[str]:
     found = []
     if _takes_writes(view):
         excess, policy = _excess(view, values), values["maxmemory-policy"]
-        evictable = _evictable_keys(view, policy)
+        evictable = view.evictable_keys(policy)
         if not policy.startswith("allkeys-") and excess - evictable / max(1, view.keys) >= FULL - 1:
             limit = size(int(values["maxmemory"]))
             found.append(

@@ -105,7 +105,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }} has nearly filled its tiering-max-bytes."
-          description: When it is full, keys are evicted, or writes refused with maxmemory-policy noeviction.
+          description: When it is full, keys are evicted, or writes refused if maxmemory-policy keeps them.
       - alert: GrapevineMemoryFull # with data tiering or compression, RAM is always full, so only its effects count
         expr: |
           redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.95
@@ -118,7 +118,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }} has filled its maxmemory."
-          description: Keys are evicted, or writes refused with maxmemory-policy noeviction.
+          description: Keys are evicted, or writes refused if maxmemory-policy keeps them.
       - alert: GrapevineMemoryLimitReached
         expr: redis_memory_used_bytes / (grapevine_memory_limit_for_data_bytes > 0) > 0.98
         for: 5m

@@ -16,6 +16,10 @@ HEALTHY = {view.address: replace(view, offset=100) for view in node_views(ADDRES
 *OTHER_LINES, LAST_LINE = HEALTHY[A].lines
 BEFORE = {A: 90, B: 100}
 ALL = frozenset(ProblemKind)
+NO_TTLS = {
+    "data_bytes_max": 100,
+    "info": {"maxmemory_policy": "volatile-s3fifo", "db0": "keys=100,expires=1"},
+}
 NO_EVICTION = {"data_bytes_max": 100, "info": {"maxmemory_policy": "noeviction"}}
 TIERED = {
     "data_bytes_max": 1000,
@@ -56,6 +60,7 @@ def changed(address, **fields):
         (changed(A, info={"grapevine_in_sync": HEALTHY[A].id}), "NOT_IN_SYNC"),
         (changed(A, info={"grapevine_in_sync": f"{HEALTHY[A].id},{HEALTHY[C].id}"}), ""),
         (changed(A, data_bytes=90, **NO_EVICTION), "MEMORY_NEARLY_FULL"),
+        (changed(A, data_bytes=90, keys=100, **NO_TTLS), "MEMORY_NEARLY_FULL"),
         (changed(A, info={"tiering_state": "failed", "tiering_problem": "x"}), "TIER_FAILED"),
         (changed(A, info={"tiering_file_system_full": "1"}), "TIER_FILE_SYSTEM_FULL"),
         (changed(A, data_bytes=200, keys=1, **TIERED), ""),
