@@ -31,6 +31,7 @@ from gossip.slots import slot_of
 
 PATIENCE_S: Final = 120  # for anything that must happen; only a failing run waits that long
 POLL_S: Final = 0.1
+ASKING_COMMANDS: Final = ("config", "follow", "restart", "restore", "scale", "up")
 ATTEMPTS: Final = 3  # on a busy machine, an unplanned failover can abort a `grapevine` command
 APP: Final = Login("app", "password-of-app")
 SETTINGS: Final = (
@@ -169,6 +170,8 @@ class Region:
         """Runs `grapevine WORDS` once. Returns its last lines if it fails. Raises Failure if it crashes."""
         interruption = self.interruptions.pop(str(words[0]), None)
         line = [*(interruption.program() if interruption else self.program), *map(str, words)]
+        if words[0] in ASKING_COMMANDS:
+            line.append("--yes")
         status, output = await run_command(line, within_s=3 * PATIENCE_S)
         if status is None:
             raise Failure(f"grapevine {words[0]} does not end")

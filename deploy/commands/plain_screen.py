@@ -72,18 +72,18 @@ class PlainScreen:
 
     def goes_on_harmlessly(self) -> bool:
         """Before a change that destroys nothing: asks only a person at a terminal."""
-        is_seen = sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
-        return not is_seen or self.goes_on()
+        return not _is_at_terminal() or self.goes_on()
 
     def confirm(self, verb: str) -> bool:
         """Asks whether to do something, such as `delete`. Reports a failure unless the user types yes."""
-        try:
-            answer = input(f"{verb.capitalize()}? Type yes: ")
-        except EOFError:
-            answer = ""
-        if answer.strip().lower() == "yes":
-            return True
-        self.failed("nothing was changed" + ("" if sys.stdin.isatty() else f". To {verb}, add --yes"))
+        if not _is_at_terminal():  # a script's input may never end
+            self.failed(f"nothing was changed. To {verb}, add --yes")
+            return False
+
+        with suppress(EOFError):
+            if input(f"{verb.capitalize()}? Type yes: ").strip().lower() == "yes":
+                return True
+        self.failed("nothing was changed")
         return False
 
     def quiet(self) -> None:
@@ -120,6 +120,10 @@ def member_cells(rows: Sequence[Row], *, plain: bool) -> tuple[list[str], list[l
 def unusual_states(rows: Sequence[Row]) -> dict[Row, str]:
     """The states of the members that are not ok."""
     return {row: row.state.removeprefix(f"{row.address}: ") for row in rows if row.state != "ok"}
+
+
+def _is_at_terminal() -> bool:
+    return sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def _say(text: str, stream: TextIO) -> None:

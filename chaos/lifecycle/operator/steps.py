@@ -356,7 +356,7 @@ def namespace(rng: Random, look: Look) -> Step | None:
 
 def backup_and_restore(_rng: Random, look: Look) -> Step:
     flushes = [_redis(port, "FLUSHALL") for port in look.ports("primary")]
-    ways = ("", " --replace --db 0", " --without-keys --with-users --with-settings")
+    ways = ("", " --replace --db 0 --yes", " --without-keys --with-users --with-settings")
     restores = [_tool(f"restore CLUSTER --from LAST{options}") for options in ways]
     return Step([_tool("backup CLUSTER --no-encryption --to NEW"), *flushes, *restores])
 

@@ -142,7 +142,12 @@ async def test_keys_that_cannot_be_counted_are_not_taken_for_none(address):
 
 @pytest.mark.parametrize(
     ("asks", "is_terminal", "typed", "goes_on"),
-    [(True, True, "yes", True), (True, True, "", False), (True, False, "", False), (False, False, "", True)],
+    [
+        (True, True, "yes", True),
+        (True, True, "", False),
+        (True, False, "yes", False),
+        (False, False, "", True),
+    ],
 )
 async def test_harm_needs_an_answer_or_yes(monkeypatch, capsys, asks, is_terminal, typed, goes_on):
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
