@@ -57,7 +57,9 @@ def seal(address: Address, file: Path, *, dry_run: bool) -> str:
     if (key := load_keyring("the key file", str(file)).keys[0]) is None:
         raise Failed(f"{file} begins with `none`: move it away, or put a key into its first line")
     trio.run(_take_steps, members, key.hex())
-    return f"the cluster bus has {origin}. A member that joins by hand needs --set gossip-key-file={file}"
+    return (
+        f"the cluster bus has {origin}. A member that joins by hand can name it: --set gossip-key-file={file}"
+    )
 
 
 async def _take_steps(members: list[NodeView], key: str) -> None:

@@ -42,6 +42,7 @@ from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
 from node.network.inquiry import SILENT, ask_members
+from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -328,7 +329,7 @@ class ClusterUsers:
         for name, account in accounts.items():
             is_common = name in users.decided or (loaded is not None and old.get(name) == new.get(name))
             if name != MEMBER_USER and not (is_common and present.get(name) == _register_value(account)):
-                changes[name] = _checked_value(account)
+                changes[name] = self._checked_value(account)
 
         for name, value in changes.items():
             check_name(name)
@@ -398,7 +399,22 @@ class ClusterUsers:
             )
         if name == MEMBER_USER:
             self._check_member_user(account)
-        return _checked_value(account)
+        return self._checked_value(account)
+
+    def _checked_value(self, account: Account) -> str:
+        """Raises ChangeRefused if a register cannot hold the user."""
+        if account.has_blank_argument:
+            raise ChangeRefused("in a cluster, the first argument in a rule cannot contain spaces")
+        value = _register_value(account)
+        if not _is_text(value):
+            raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
+
+        # A member of 0.12 would read what follows such a space as a rule. Nothing may hold up a revocation.
+        members = self._service.topology.members.values()
+        is_misread = account.enabled and any(map(str.isspace, value.replace(" ", "")))
+        if is_misread and not all(is_at_least(each.version, (0, 13)) for each in members):
+            raise ChangeRefused("a member of 0.12 would misread white space in a rule: finish the upgrade")
+        return value
 
     def problem_with(self, rules: str, name: str = MEMBER_USER) -> str:
         """Why this user must not get these rules, as far as this member goes; '' if it may.
@@ -498,16 +514,6 @@ def _recording() -> Iterator[None]:
         yield
     except (OSError, RuleError) as error:
         log.warning("cannot record ACL LOAD, so check ACL LIST after the next start: %s", error)
-
-
-def _checked_value(account: Account) -> str:
-    """Raises ChangeRefused if a register cannot hold the user."""
-    if account.has_blank_argument:
-        raise ChangeRefused("in a cluster, the first argument in a rule cannot contain spaces")
-    value = _register_value(account)
-    if not _is_text(value):
-        raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
-    return value
 
 
 def _register_value(account: Account) -> str:

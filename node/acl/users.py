@@ -103,6 +103,7 @@ class Users:
         self._load_configured()
         self._admit_members()
         self._had_member_user, self._left_member_user = config.text("masteruser") == MEMBER_USER, False
+        self._named_member_user = config.text("masteruser")  # the last one; a reset to `default` keeps it
         config.imply(self._user_for_masterauth)
         config.require(["masterauth"], self._check_masterauth, now=False)
         config.after_change("masteruser", self._note_masteruser)
@@ -189,7 +190,7 @@ class Users:
     @property
     def members_user(self) -> str:
         """The user of the other members. A change of this process's `masteruser` does not affect them."""
-        return MEMBER_USER if MEMBER_USER in self.accounts else self.member_login.user or DEFAULT
+        return MEMBER_USER if MEMBER_USER in self.accounts else self._named_member_user or DEFAULT
 
     def password_for_joining(self) -> bytes | None:
         """What a new member must know too. Empty if clients need no password; None if nothing would do."""
@@ -268,6 +269,8 @@ class Users:
     def _note_masteruser(self) -> None:
         was_own, user = self._had_member_user, self._config.text("masteruser")
         self._had_member_user, self._left_member_user = user == MEMBER_USER, was_own and not user
+        if user not in ("", DEFAULT):
+            self._named_member_user = user
         if self._left_member_user:
             logger.warning("this member logs in at the others as default now, and not as %s", MEMBER_USER)
 

@@ -21,7 +21,6 @@ from node.config.config import Config, StartError
 from node.config.config_file import replace_file as replace_text
 from node.config.key_file import OWN_KEYS_FILE, gossip_key_file, load_keyring
 from node.config.siblings import Siblings
-from node.config.tls_parameters import asks_members_for_tls
 from node.persistence.file_keys import PARAMETER as FILES_PARAMETER
 
 if TYPE_CHECKING:
@@ -89,10 +88,11 @@ def share_gossip_keys(config: Config, service: Service, users: "Users") -> None:
         service.use_keys(keyring)
 
     def handover() -> Handover | None:
-        # The owner's own key is never given away. Certificates may be all that guards a cluster with TLS.
-        if config.text(PARAMETER) or asks_members_for_tls(config, "tls-cluster"):
+        if config.text(PARAMETER):  # the owner's key is never given away
             return None
-        if (password := users.password_for_joining()) is None:
+        password = users.password_for_joining()
+        is_guarded_by_certificates = not password and not config.integer("port")
+        if password is None or is_guarded_by_certificates:
             return None
         return Handover(service.keyring, password, keep, is_own(users.member_login))
 
@@ -110,11 +110,16 @@ def watch_gossip_keys(config: Config, service: Service, choice: "ChosenKeyFile")
     A change of encryption-key-file rewrites the state file. `service` must have locked the directory.
     """
     choice.drop_outdated()
+    file = gossip_key_file(config)
 
     def use(_value: object) -> None:
+        nonlocal file
         keyring = _present_keys(config)
+        if gossip_key_file(config) != file:
+            _check_other_file(config, service, keyring)
         choice.keep(config.text(PARAMETER))
         service.use_keys(keyring)
+        file = gossip_key_file(config)
 
     def rewritten() -> None:
         if PARAMETER not in config.on_command_line:  # the next start finds the present value in the file
@@ -123,6 +128,16 @@ def watch_gossip_keys(config: Config, service: Service, choice: "ChosenKeyFile")
     config.on_change(PARAMETER, use, now=False)
     config.after_rewrite(rewritten)
     config.on_change(FILES_PARAMETER, lambda _: service.save_soon(), now=False)
+
+
+def _check_other_file(config: Config, service: Service, keyring: Keyring) -> None:
+    """Unrelated keys would part us from the others, or let a client bring a member that we log in to."""
+    is_related = not set(keyring.keys).isdisjoint(service.keyring.keys)
+    has_nothing_to_lose = len(service.topology.members) == 1 and not config.text("masterauth")
+    if not (is_related or has_nothing_to_lose or service.keyring == PLAIN):
+        raise ValueError(
+            "another file must also have the present key: see Gossip keys in docs/operate/security.md"
+        )
 
 
 def take_sealing_step(config: Config, key: str, step: int) -> None:

@@ -6,15 +6,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from client.login import MEMBER_USER
 from client.resp import as_bytes
+from node.acl.users import DEFAULT
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, shown
 from node.commands.audit import parameter_values
 from node.commands.help import help_row
 from node.commands.secret_arguments import secret_parameters
 from node.config.config import Config, ConfigError, SetError
-from node.config.key_file import gossip_key_file
 from node.config.redis_conf import BY_ANY_NAME
 from node.config.siblings import Siblings
 from node.context import node_of, process_of
@@ -65,18 +64,18 @@ def change(session: Session, args: list[bytes]) -> Reply:
 
 
 def _guard_members_password(session: Session, pairs: list[tuple[str, str]]) -> None:
-    """Members send their password to each announced address, and to whoever has joined by the bus key."""
+    """Members send their password to each announced address. Only that of `default` is for clients, too."""
     process = process_of(session)
-    config, user = process.config, process.users.members_user
-    has_password = user == MEMBER_USER or process.users.contains_password
-    if not config.is_member or not has_password or session.user.name == as_bytes(user):
+    config, users = process.config, process.users
+    is_known = users.members_user == DEFAULT and (
+        session.user.name == as_bytes(DEFAULT) or not users.contains_password
+    )
+    if is_known or not config.is_member:
         return
 
-    guarded = [*_ANNOUNCED_ADDRESS, "gossip-key-file"] if gossip_key_file(config) else _ANNOUNCED_ADDRESS
     for name, value in pairs:
-        if name.lower() in guarded and value != config.show(name.lower()):
-            reason = f"it decides who gets the members' password: log in as {user}, or set it at the start"
-            raise SetError(name, reason)
+        if name.lower() in _ANNOUNCED_ADDRESS and value != config.show(name.lower()):
+            raise SetError(name, "it decides who gets the members' password: set it at the start")
 
 
 def pairs_of(words: Sequence[bytes]) -> list[tuple[str, str]]:

@@ -7,8 +7,9 @@ import redis
 
 from chaos.launching import ServerProcess, answers
 from client.ports import free_port
-from tests.cluster.local import grapevine
+from tests.cluster.local import grapevine, process
 from tests.cluster.two_versions import ENVIRONMENT, NEW, OLD, needs_release
+from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -130,6 +131,44 @@ def test_a_key_file_of_the_owner_is_never_handed_over(start, tmp_path):
 
 
 @pytest.mark.long
+def test_a_key_file_that_would_part_a_member_from_the_others_is_refused(start, tmp_path):
+    first = start()
+    wait_together(first, start(first.join))
+    file = tmp_path / "gossip.keys"
+
+    file.write_text(f"none\n{'ab' * 32}")
+    with pytest.raises(redis.ResponseError, match="the present key"):
+        first.client.config_set("gossip-key-file", str(file))
+
+    file.write_text(f"{first.key()}{'ab' * 32}")
+    assert first.client.config_set("gossip-key-file", str(file))
+
+
+@pytest.mark.long
+def test_a_member_that_only_certificates_guard_hands_its_key_to_nobody(start, tmp_path):
+    port, authority = free_port(), Authority(tmp_path, "ca")
+    certificate, key = authority.vouch("member")
+    files = [f"tls-cert-file={certificate}", f"tls-key-file={key}", f"tls-ca-cert-file={authority.file}"]
+    words = [f"--set={each}" for each in (*files, f"tls-port={port}", "port=0")]
+    log = tmp_path / "guarded.log"
+
+    with process("node", "--cluster", f"--dir={tmp_path / 'guarded'}", *words, log=log):
+        wait_until(lambda: "ready" in log.read_text())
+        with pytest.raises(redis.ResponseError, match="gossip key"):
+            start().client.execute_command("CLUSTER", "MEET", "127.0.0.1", port)
+
+
+@pytest.mark.long
+def test_a_member_with_a_named_user_keeps_its_address_whatever_its_login_becomes(start):
+    member = start(
+        "requirepass=secret", "user=copier on >word ~* &* +@all", "masteruser=copier", "masterauth=word"
+    )
+    member.client.config_set("masteruser", "", "masterauth", "secret")
+    with pytest.raises(redis.ResponseError, match="members' password"):
+        member.client.config_set("cluster-announce-port", 1)
+
+
+@pytest.mark.long
 def test_no_client_leads_a_member_with_its_own_login_into_an_open_cluster(start):
     member = start(*OWN_LOGIN)
     for open_one in (start(), start("gossip-key-file=")):
@@ -150,6 +189,9 @@ def test_new_members_join_a_cluster_of_the_last_release_until_it_is_sealed(start
     joining, asking = start(*login, old.join), start(*login)
     asking.meet(old)
     wait_together(old, joining, asking)
+
+    with pytest.raises(redis.ResponseError, match="finish the upgrade"):
+        joining.client.execute_command("ACL", "SETUSER", "app", "on", "~a\u00a0~*")
 
     old.process.stop()
     upgraded, asked = start(*login, port=old.port), start(*login)

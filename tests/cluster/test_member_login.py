@@ -191,12 +191,15 @@ def test_no_command_sends_the_members_password_to_a_clients_own_port(tmp_path: P
             f"GRAPEVINE CONFIG LOCAL Cluster-Announce-Port {own}",
             f"CONFIG SET cluster-announce-tls-port {own}",
             "CONFIG SET cluster-announce-ip 127.0.0.2",
-            'CONFIG SET gossip-key-file ""',
             f"CONFIG SET masteruser default masterauth word cluster-announce-port {own}",
         ]
         for port in sorted(ports) if "memcached" not in kind else ():
             for reply in raw(port, "AUTH word", *refused)[1:]:
                 assert "it decides who gets the members' password" in reply, (port, reply)
+            assert "the present key" in raw(port, "AUTH word", 'CONFIG SET gossip-key-file ""')[1]
+
+            planted = [f"ACL SETUSER {MEMBER_USER} >mine", f"AUTH {MEMBER_USER} mine"]
+            assert "it decides who" in raw(port, "AUTH word", *planted, refused[0])[-1]
 
         dialling = [f"CLUSTER MEET 127.0.0.1 {own} {own}", f"MIGRATE 127.0.0.1 {own} key 0 100"]
         heard = b""

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from gossip.sealing import PLAIN
 from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER, ChosenKeyFile, restore_choice, watch_gossip_keys
 from node.config.config import Config, StartError
 
@@ -32,7 +33,10 @@ def test_a_choice_after_config_rewrite_survives(tmp_path: Path) -> None:
         (tmp_path / name).chmod(0o600)
     (tmp_path / "conf").write_text(f"dir {tmp_path}\n")
     config = Config.load(tmp_path / "conf")
-    watch_gossip_keys(config, SimpleNamespace(use_keys=lambda _keys: None), restore_choice(config))
+    service = SimpleNamespace(
+        use_keys=lambda _keys: None, keyring=PLAIN, topology=SimpleNamespace(members=[0])
+    )
+    watch_gossip_keys(config, service, restore_choice(config))
     config.set_many([(PARAMETER, str(tmp_path / "a"))])
     config.rewrite()
     config.set_many([(PARAMETER, str(tmp_path / "b"))])
