@@ -15,6 +15,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from client.errors import Failed
 from client.ports import free_port
+from deploy.backups import start_data
 from deploy.backups.dump_at_start import DumpAtStart
 from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dump
 from deploy.backups.start_data import for_new_drop_in
@@ -24,13 +25,14 @@ from deploy.local.record import ClusterRecord
 from deploy.local.wanted_cluster import UpOptions
 from gossip.saved_state import SavedState
 from gossip.state import STATE_FILE, encode_state
+from node.backups.dump_label import NOWHERE
 from node.config.config import Config
 from node.snapshots.disk import Files
 from router.dump import room
 from router.dump.history import read_history, write_history
 from router.dump.locks import LOCK_FILE, DumpLocks, Lock
 from router.dump.record import read_dump_record, stamp_of
-from tests.support.dump_files import NAME, DropInFiles, fetched_rdb, node_rdb, rdb
+from tests.support.dump_files import NAME, DropInFiles, fetched_rdb, node_rdb, point, rdb
 from tests.support.in_process import start_node
 
 PORTS = (7000, 7001)
@@ -365,11 +367,56 @@ def test_a_damaged_log_gives_way_only_to_another_log(drop_in, harm, has_second):
         assert f"move {log} away" in drop_in.refusal()
 
 
+def first_copies(start):
+    return start.data.found.nodes[0].copies
+
+
+@pytest.mark.parametrize("is_switched", [True, False])
+@pytest.mark.parametrize("has_snapshot", [True, False])
+def test_a_log_from_before_a_pause_gives_way_to_the_snapshot(drop_in, monkeypatch, is_switched, has_snapshot):
+    drop_in.settings = ("appendonly=yes",)
+    monkeypatch.setattr(
+        start_data, "settings_at_load", lambda _: {"appendonly": "yes"} if is_switched else {}
+    )
+    for port in PORTS:
+        log = write_log(drop_in, port, b"")
+        shutil.copy(log / "appendonly.aof.manifest", log / "appendonly.aof.outdated")
+        if not has_snapshot:
+            drop_in.snapshot(port).unlink()
+
+    usable = [each.is_log for each in first_copies(drop_in.start()) if not each.damage]
+    assert usable == [not has_snapshot]
+    assert log.exists() == (is_switched or not has_snapshot)  # a node that is switched skips it itself
+
+
+@pytest.mark.parametrize("has_stopped", [True, False])
+@pytest.mark.parametrize("base", ["ours", "of another shard", "commands", "none"])
+def test_a_log_is_as_recent_as_its_base_at_least(drop_in, base, has_stopped):
+    drop_in.settings = ("appendonly=yes",)
+    if not has_stopped:
+        drop_in.change_record(stopped_files=None)
+    content = node_rdb("logged", 30, "a" if base == "ours" else "b")
+    log = write_log(drop_in, PORTS[0], b"*1\r\n$4\r\nPING\r\n" * 2, content)
+    if base in ("commands", "none"):
+        (log / "base.aof").touch()
+        lines = "file base.aof seq 1 type b\n" * (base == "commands")
+        (log / "appendonly.aof.manifest").write_text(f"{lines}file appendonly.aof.1.incr.aof seq 1 type i\n")
+
+    copy, snapshot = first_copies(drop_in.start())
+    assert (copy.damage, copy.point) == ("", point(30) if base == "ours" else NOWHERE)
+    assert (copy.is_copied_in, snapshot.is_copied_in) == (has_stopped and base != "ours", False)
+
+
 def test_a_backup_does_not_replace_a_log_unasked(drop_in):
     drop_in.settings = ("appendonly=yes",)
     write_log(drop_in, PORTS[0], b"")
     drop_in.put(drop_in.dump, rdb("backup"))
     assert f"--restore {drop_in.dump}" in drop_in.refusal()
+
+
+def test_a_file_that_is_no_dump_does_not_pass_for_an_empty_one(drop_in):
+    drop_in.put(drop_in.dump, b"nonsense")
+    assert "To start without it" in drop_in.refusal()
 
 
 def test_the_copies_stay_few(drop_in):
@@ -400,6 +447,7 @@ def test_a_file_has_its_second_name_on_disk_before_it_loses_the_first(drop_in, m
     drop_in.put(drop_in.dump, rdb("passed"))
     drop_in.change_record(is_disputed=True)
     drop_in.start()
+    assert drop_in.home.parent not in synced
     assert synced >= {drop_in.home, drop_in.directory, drop_in.directory / "former-node-7000"}
 
 
@@ -479,6 +527,11 @@ async def test_a_server_at_the_port_of_redis_keeps_its_file(new, nursery, settin
     new.port = address.port
     await trio.to_thread.run_sync(new.start, Stage.CREATING, free_port())
     assert (new.record.keeps_path, read_history(new.directory).keeps_path) == (keeps_path, True)
+
+
+def test_a_dump_that_is_at_the_path_does_not_share_it_with_a_redis(drop_in, monkeypatch):
+    monkeypatch.setattr("deploy.backups.dump_place._servers_in", lambda _: [(12, drop_in.port)])
+    assert "a Redis still saves" in drop_in.refusal()
 
 
 def test_a_dump_that_waits_moves_when_the_drop_in_has_the_port_of_redis(tmp_path):

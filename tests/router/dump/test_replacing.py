@@ -70,6 +70,7 @@ async def test_lastsave_is_the_time_of_the_oldest_shard_and_never_goes_back(drop
         drop_in.change_record(saved_s=before_s)
         await drop_in.write_dump(shards=2)
         assert (drop_in.record.saved_s, drop_in.record.saves) == (after_s, 0)
+        assert isinstance(drop_in.record.saved_s, int)
 
 
 @pytest.mark.parametrize(("key", "shards", "error"), [("b", 3, Failed), ("a", 2, SlotsMoving)])
