@@ -7,7 +7,7 @@ from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -15,7 +15,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from client.errors import Failed
 from client.ports import free_port
-from deploy.backups import start_data
+from deploy.backups import dump_at_start, start_data
 from deploy.backups.dump_at_start import DumpAtStart
 from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dump
 from deploy.backups.start_data import for_new_drop_in
@@ -34,6 +34,7 @@ from router.dump.locks import LOCK_FILE, DumpLocks, Lock
 from router.dump.record import read_dump_record, stamp_of
 from tests.support.dump_files import NAME, DropInFiles, fetched_rdb, node_rdb, point, rdb
 from tests.support.in_process import start_node
+from tests.support.waiting import LIMIT_S
 
 PORTS = (7000, 7001)
 NODE_FILES = [f"cluster/node-{each}/{NAME}" for each in PORTS]
@@ -240,6 +241,8 @@ def test_a_backup_in_the_dumps_place_is_loaded_again_after_a_kill_and_the_nodes_
     drop_in.put(drop_in.dump, rdb("backup"))
     for _ in range(2):
         assert drop_in.loads() == NAME
+        assert "which is gone" not in drop_in.said
+        assert "was replaced" not in drop_in.said
         assert drop_in.days() == {NAME: "backup"} | dict.fromkeys([*NODE_FILES, FORMER_FILES[1]], "monday")
 
     drop_in.dump.unlink()
@@ -483,6 +486,87 @@ def test_on_a_full_disk_the_dump_gives_way_to_nodes_that_save(drop_in, monkeypat
     assert drop_in.dump.exists() == stays
 
 
+# ---- with the nodes
+
+
+@pytest.fixture
+def nodes(drop_in, monkeypatch):
+    """They load any file as the day `loaded`. `saves` has the ports that were asked to save."""
+    made = SimpleNamespace(saves=[], failing=0, load=AsyncMock())
+
+    async def save_now(address):
+        made.saves.append(address.port)
+        drop_in.save("loaded", 20, address.port)
+        return address.port != made.failing
+
+    monkeypatch.setattr(dump_at_start, "save_now", save_now)
+    monkeypatch.setattr(dump_at_start, "replace_all", made.load)
+    return made
+
+
+async def until_ready(drop_in, start):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(start.run, drop_in.cluster())
+        await wait_all_tasks_blocked()
+        await start.before_clients(drop_in.cluster())
+        with trio.fail_after(LIMIT_S):
+            await start.before_ready(drop_in.cluster())
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+def test_a_load_is_forgotten_only_when_every_node_has_saved_it(drop_in, nodes, is_named):
+    drop_in.put(path := drop_in.home / "backup.rdb" if is_named else drop_in.dump, rdb("backup"))
+    start = drop_in.start(restore=(path,) * is_named)
+    nodes.failing = PORTS[1]
+    with pytest.raises(Failed, match="node-7001 cannot save"):
+        trio.run(start.before_clients, drop_in.cluster())
+    assert drop_in.record.loading == str(path)
+
+    nodes.failing = 0
+    trio.run(until_ready, drop_in, start)
+    assert (nodes.saves, nodes.load.call_args.args[0].port) == ([*PORTS, *PORTS], PORTS[0])
+    assert (drop_in.record.loading, drop_in.record.own) == ("", (stamp_of(drop_in.dump),))
+    assert drop_in.days()[NAME] == ("loaded" if is_named else "backup")
+    history = read_history(drop_in.directory)
+    assert (history.dumped, bool(history.restored)) == ({"a": point(20)}, is_named)
+
+
+@pytest.mark.parametrize("has_snapshot", [True, False])
+def test_without_a_load_only_a_primary_without_a_snapshot_saves_for_the_first_dump(
+    drop_in, nodes, has_snapshot
+):
+    start = drop_in.start()
+    drop_in.dump.unlink()
+    for port in PORTS[has_snapshot:]:
+        drop_in.snapshot(port).unlink()
+    trio.run(until_ready, drop_in, start)
+    assert nodes.saves == [PORTS[0]] * (not has_snapshot)
+    assert drop_in.days()[NAME] == ("monday" if has_snapshot else "loaded")
+
+
+@pytest.mark.parametrize(
+    "setting", ["hz=10", "appendonly=yes", "write-durability=quorum", "min-replicas-to-write=1"]
+)
+def test_clients_come_before_the_replica_only_if_a_snapshot_keeps_the_promise(new, setting):
+    new.settings = (setting,)
+    assert new.start(Stage.CREATING).defers_replicas == (setting == "hz=10")
+
+
+def test_another_cluster_has_no_dump_and_no_start_chooses_its_data(drop_in):
+    drop_in.put(drop_in.dump, rdb("backup"))
+    before = drop_in.days()
+    known = replace(drop_in.known(), settings=())
+    for origin in (Stage.CREATING, Stage.STARTING):
+        start = DumpAtStart(
+            UpOptions(drop_in.directory), known.plan(drop_in.directory), Config.load(None, ()), origin
+        )
+        start.examine(known, None)
+        start.prepare(Mock())
+        assert (start.record, start.data.choice.load, start.defers_replicas) == (None, None, False)
+    assert (drop_in.days(), read_dump_record(drop_in.directory)) == (before, None)
+
+
 # ---- the dump's place
 
 
@@ -539,6 +623,7 @@ def test_a_dump_that_waits_moves_when_the_drop_in_has_the_port_of_redis(tmp_path
     drop_in.put(tmp_path / NAME, rdb("redis"))
     drop_in.start()
     assert not drop_in.record.keeps_path  # its owner has chosen that
+    assert drop_in.dump.exists()
 
     write_history(drop_in.directory, replace(read_history(drop_in.directory), keeps_path=True))
     drop_in.start(router_port=drop_in.port + 1)
@@ -546,6 +631,7 @@ def test_a_dump_that_waits_moves_when_the_drop_in_has_the_port_of_redis(tmp_path
 
     assert drop_in.loads() == ""
     assert (drop_in.record.keeps_path, drop_in.record.is_outdated) == (True, True)
+    assert not drop_in.dump.exists()
     drop_in.dump = tmp_path / NAME
     drop_in.install_dump("monday", 10)
     kept = {f"{NAME}.before-grapevine": "redis"}
