@@ -7,9 +7,11 @@ import pytest
 
 from gossip.shape import Shape, Wish
 from gossip.topology import ShardView
+from node.cluster.given_up_copy import GivenUpCopy
 from node.cluster.replica_migration import WAIT_MS, ReplicaMigration, destination
 from node.cluster.shard_role import ShardRole
 from node.config.config import Config
+from node.persistence.data_files import DataFiles
 from node.replication.local_copy import Freshness, LocalCopy
 from node.slots.replica_swap import ReplicaSwap
 from tests.support.views import topology_of
@@ -33,6 +35,8 @@ def replica(members="abc", *settings, state="following", quorum=False, **view):
         _migrate=Mock(),
         reconciler=SimpleNamespace(swap=ReplicaSwap()),
     )
+    node.files = DataFiles()
+    node._given_up_copy = GivenUpCopy(node.copy, node.background_jobs, Mock())
     node.may_go = lambda: ShardRole.may_go(node)
     return node
 
