@@ -20,6 +20,7 @@ from deploy.backups.dump_at_start import DumpAtStart
 from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dump
 from deploy.backups.start_data import for_new_drop_in
 from deploy.local.drop_in import preset_beside
+from deploy.local.first_start import mark_opened
 from deploy.local.life import Stage
 from deploy.local.record import ClusterRecord
 from deploy.local.wanted_cluster import UpOptions
@@ -410,6 +411,17 @@ def test_a_log_is_as_recent_as_its_base_at_least(drop_in, base, has_stopped):
     assert (copy.is_copied_in, snapshot.is_copied_in) == (has_stopped and base != "ours", False)
 
 
+@pytest.mark.parametrize("is_dump_final", [True, False])
+def test_the_dump_stands_in_for_the_only_log_only_if_the_stop_has_written_it(drop_in, is_dump_final):
+    drop_in.settings = ("appendonly=yes",)
+    write_log(drop_in, PORTS[0], b"nonsense\r\n")
+    if not is_dump_final:
+        drop_in.run_until("tuesday", 20)
+        drop_in.stop("nosave")
+    with nullcontext() if is_dump_final else pytest.raises(Failed, match="the last snapshot"):
+        drop_in.start()
+
+
 def test_a_backup_does_not_replace_a_log_unasked(drop_in):
     drop_in.settings = ("appendonly=yes",)
     write_log(drop_in, PORTS[0], b"")
@@ -707,3 +719,32 @@ def test_a_first_start_that_fails_gives_redis_its_file_back(new, has_dump):
 
 def test_a_new_cluster_does_not_write_over_the_files_of_another(drop_in):
     assert "cluster.json is missing" in drop_in.refusal(origin=Stage.CREATING)
+
+
+def test_a_new_dir_names_the_dump(drop_in):
+    drop_in.put(path := drop_in.home / "other" / NAME, rdb("other"))
+    assert drop_in.loads(lines=[f"port {drop_in.port}", f"dir {path.parent}"]) == f"other/{NAME}"
+
+
+def test_the_dump_is_not_set_aside_for_another_name_of_itself(drop_in):
+    drop_in.put(drop_in.dump, rdb("backup"))
+    (link := drop_in.home / "link.rdb").symlink_to(drop_in.dump)
+    assert drop_in.loads(restore=(link,)) == NAME
+    assert drop_in.days()[NAME] == "backup"
+
+
+def test_a_new_drop_in_remembers_which_file_of_redis_it_replaces(new):
+    new.put(new.dump, rdb("move"))
+    new.start(Stage.CREATING)
+    assert read_history(new.directory).replaces == (stamp_of(new.dump).digest,)
+
+
+@pytest.mark.parametrize("had_clients", [True, False])
+def test_the_dump_of_an_earlier_cluster_counts_if_clients_could_write(tmp_path, had_clients):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    for port in PORTS:
+        drop_in.snapshot(port).unlink()
+    if had_clients:
+        mark_opened(drop_in.directory, "")
+    load = drop_in.start(Stage.CREATING).data.choice.load
+    assert (load and load.path) == (drop_in.dump if had_clients else None)
