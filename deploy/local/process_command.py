@@ -21,6 +21,7 @@ from deploy.local.plan import (
 )
 from deploy.local.spawn import grapevine_argv
 from node.config.config import ConfigError
+from node.config.redis_defaults import MEMCACHED_POLICY
 
 
 def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
@@ -47,6 +48,8 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
             words += ["--set", f"gossip-key-file={bus_key_file(plan.directory).absolute()}"]
         if config.text("requirepass") and not config.text("masterauth"):  # they lack a login of their own
             words += ["--set", f"masterauth={config.text('requirepass')}"]
+        if plan.kind.is_memcached and "maxmemory-policy" not in config.given:  # its nodes may be members
+            words += ["--set", f"maxmemory-policy={MEMCACHED_POLICY}"]
         bind = config.text("bind")
         if not plan.host and (completed := with_loopback(bind)) != bind:
             words += ["--set", f"bind={completed}"]

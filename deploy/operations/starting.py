@@ -124,8 +124,11 @@ def up(options: UpOptions, reporter: InteractiveReporter, *, detach: bool) -> in
 
 
 def _check_before_start(options: UpOptions) -> list[Finding]:
-    """What can be said before the cluster runs. `_confirm` names the rest."""
-    values = canonical(options.settings)
+    """What can be said of --set before the cluster runs. `_confirm` names the rest.
+
+    The lines of a file need no answer, because a service must start from them as Redis does.
+    """
+    values = canonical(options.typed_settings)
     findings = check_values(values)
     with contextlib.suppress(RecordError, PlanError, OSError):  # the start reports it
         if "maxmemory" in values and (record := read_record(options.directory)) is not None:

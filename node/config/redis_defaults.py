@@ -43,6 +43,7 @@ DIFFERENCES: Final = (
     ),
 )  # fmt: skip
 
+MEMCACHED_POLICY: Final = "allkeys-s3fifo"
 _OF_REDIS: Final = {each.name: each.in_redis for each in DIFFERENCES}
 # The values that `--defaults` sets. The images of Redis and Valkey turn protected mode off.
 DEFAULTS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -56,7 +57,7 @@ def defaults_for(config: Config, name: str) -> Mapping[str, str]:
     """The values of `--defaults NAME`. A node for memcached's clients evicts any item, as memcached does."""
     ports = config.integer("memcached-port"), config.integer("memcached-tls-port")
     is_memcached = not config.is_member and (any(ports) or config.text("memcached-unixsocket"))
-    return {"maxmemory-policy": "allkeys-s3fifo", **DEFAULTS[name]} if is_memcached else DEFAULTS[name]
+    return {"maxmemory-policy": MEMCACHED_POLICY, **DEFAULTS[name]} if is_memcached else DEFAULTS[name]
 
 
 def differing_defaults(config: Config, preset: Container[str] = ()) -> Iterator[str]:

@@ -19,7 +19,7 @@ from client.ports import BUS_OFFSET, can_bind, free_ports
 from deploy.local.plan import MEMCACHED, ClusterPlan, PlanError, node_arguments
 from deploy.local.record import ClusterRecord
 from deploy.local.wanted_cluster import UpOptions, resolve
-from tests.cluster.local import grapevine, kill_leftovers, threaded_cache
+from tests.cluster.local import grapevine, kill_leftovers, launched, threaded_cache
 from tests.support.memcached import told_nodes
 
 
@@ -187,3 +187,15 @@ def connections(port: int) -> int:
     """How many clients a router carries."""
     with redis.Redis(port=port) as router:
         return int(router.info("cluster")["grapevine_carried_clients"])
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.parametrize("shape", ["--nodes=1", "--threads=2"])
+def test_a_full_cache_evicts_items_that_never_expire(tmp_path: Path, shape: str) -> None:
+    port = free_ports(5).start
+    with launched(tmp_path, "--engine=memcached", shape, f"--port={port}", "--set=maxmemory=2mb"):
+        cache = Client(("127.0.0.1", port), default_noreply=False, timeout=30)
+        assert all(cache.set(f"item:{number}", bytes(10_000)) for number in range(800))
+        assert cache.stats()[b"evictions"] > 100
+        cache.close()
