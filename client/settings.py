@@ -13,6 +13,7 @@ from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_fields
 
 DECIDE_MS: Final = 30_000  # a vote, with a question to all members before and after it
+REDIS_CONF: Final = "grapevine_redis_conf"  # in INFO of a drop-in's router: the file that it follows
 
 
 async def config_set(address: Address, pairs: Iterable[tuple[str, str]]) -> None:

@@ -21,7 +21,7 @@ from client.inspection.cluster_view import build_rows, missing_shards, parse_slo
 from client.inspection.health import SPARES_ALLOWED, UNFIT, find_troubles, judge
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
-from client.settings import member_with_settings, set_in_cluster, values_at
+from client.settings import REDIS_CONF, member_with_settings, set_in_cluster, values_at
 from client.slot_moves import move_slots
 from client.topology import Address
 from client.units import size
@@ -199,8 +199,12 @@ def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
     if is_cluster and why and (name == "zone" or "announce-" in name or name.endswith("-port")):
         raise ActionFailed(f"{name} cannot be set for a whole cluster: {why}")  # it tells the members apart
     if is_cluster and not why:
+        has_file = any(REDIS_CONF in each.info for each in members.values() if isinstance(each, NodeView))
+        how_long = "also after restarts and on later ones"
+        if has_file and not row.grapevine_only:
+            how_long = "until the drop-in stops. CONFIG REWRITE makes it last"
         return ConfirmedAction(
-            f"{name} becomes {value or 'empty'} on all members, also after restarts and on later ones."
+            f"{name} becomes {value or 'empty'} on all members, {how_long}."
             f" grapevine config reset {name} takes that back.",
             partial(_set_in_cluster, name, value, members),
         )

@@ -13,6 +13,7 @@ from client.errors import Failed
 from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.node_view import NodeView, Views
 from client.settings import (
+    REDIS_CONF,
     check_at,
     cluster_settings,
     member_with_settings,
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
 
 SECRET: Final = "(secret)"
-_REDIS_CONF: Final = "grapevine_redis_conf"  # in INFO of a drop-in's router: the file that it follows
 _MAJOR, _MINOR = map(int, GRAPEVINE_VERSION.split(".")[:2])
 _NEXT_VERSION: Final = (_MAJOR, _MINOR + 1)
 
@@ -89,7 +89,7 @@ def change_settings(
     is_newer = any(is_at_least(each, _NEXT_VERSION) for each in versions)
     values = _stored(pairs, names, is_newer=is_newer and not dry_run)
     views = [each for each in members.values() if isinstance(each, NodeView)]
-    drop_in = next((each for each in views if _REDIS_CONF in each.info), None)
+    drop_in = next((each for each in views if REDIS_CONF in each.info), None)
     unchecked = trio.run(_check, members, values) if dry_run or drop_in else []
     if dry_run and unchecked:
         reporter.warn(f"{some(unchecked)} cannot check a change beforehand, and may refuse it")
@@ -129,7 +129,7 @@ async def _write_to_file(router: NodeView, values: Mapping[str, str | None]) -> 
         return await order(directory, "write", *changes)
     except Failed as error:
         raise Failed(
-            f"cannot write the change to {router.info[_REDIS_CONF]}, so nothing has changed: {error}. CONFIG"
+            f"cannot write the change to {router.info[REDIS_CONF]}, so nothing has changed: {error}. CONFIG"
             " SET at the drop-in's port changes it until the next start"
         ) from None
 
