@@ -124,6 +124,7 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = (), held: Con
         held: ports that the cluster has already.
     """
     needed = [each for each in listeners(plan) if not any(holder.name in running for holder in each.holders)]
+    needed = [each for each in needed if each.option != LOCAL_PORT]  # the router waits for that one
     _check_addresses(each.address.host for each in needed)
 
     taken = next((each for each in needed if each.address.port not in held and not each.is_free()), None)

@@ -7,8 +7,10 @@ from contextlib import ExitStack
 import pytest
 import trio
 
+from client.ports import free_ports
 from client.topology import Address
-from deploy.local.plan import sharing_settings
+from deploy.local.plan import ClusterPlan, sharing_settings
+from deploy.local.ports import check_ports
 from gossip.topology import MemberView
 from node.config.config import Config, StartError
 from router.local_port import LocalPort
@@ -106,3 +108,10 @@ async def test_a_router_with_siblings_does_not_share_the_port_with_the_old_serve
             assert not served
             assert bool(taken(port)) == is_first
         nursery.cancel_scope.cancel()
+
+
+async def test_the_launcher_starts_while_the_old_server_has_the_port(tmp_path):
+    node_port, router_port = free_ports(2)
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        settings = (*DROP_IN[:2], f"router-local-port={other.getsockname()[1]}")
+        await check_ports(ClusterPlan(1, 0, node_port, router_port, tmp_path, settings))
