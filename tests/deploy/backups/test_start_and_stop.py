@@ -76,7 +76,7 @@ class Launcher(DropInFiles):
         """Returns after the files are prepared. A refusal must have changed none."""
         conf = self.home / "redis.conf"
         conf.write_text("\n".join(lines or [f"port {self.port}", f"dir {self.home}"]))
-        options = UpOptions(self.directory, drop_in=True, config_file=conf, **options)
+        options = UpOptions(self.directory, **{"drop_in": True, "config_file": conf, **options})
         known = self.known(router_port)
         start = DumpAtStart(options, known.plan(self.directory), Config.load(None, known.settings), origin)
 
@@ -569,7 +569,7 @@ def test_another_cluster_has_no_dump_and_no_start_chooses_its_data(drop_in):
     drop_in.put(drop_in.dump, rdb("backup"))
     before = drop_in.days()
     known = replace(drop_in.known(), settings=())
-    for origin in (Stage.CREATING, Stage.STARTING):
+    for origin in (Stage.STARTING, Stage.CREATING):
         start = DumpAtStart(
             UpOptions(drop_in.directory), known.plan(drop_in.directory), Config.load(None, ()), origin
         )
@@ -748,3 +748,25 @@ def test_the_dump_of_an_earlier_cluster_counts_if_clients_could_write(tmp_path, 
         mark_opened(drop_in.directory, "")
     load = drop_in.start(Stage.CREATING).data.choice.load
     assert (load and load.path) == (drop_in.dump if had_clients else None)
+
+
+def test_without_its_file_a_start_in_another_directory_keeps_the_dumps_place(drop_in, monkeypatch):
+    drop_in.put(path := drop_in.home / "other" / NAME, rdb("other"))
+    monkeypatch.chdir(path.parent)
+    assert drop_in.loads(config_file=None) == ""
+    assert drop_in.record.redis_path == str(drop_in.dump)
+
+
+def test_the_first_dump_waits_for_a_router_and_does_not_replace_its_later_one(drop_in, nodes):
+    async def race(start):
+        async with trio.open_nursery() as nursery:
+            with ExitStack() as stack:
+                assert DumpLocks(drop_in.directory).try_take(Lock.WRITING, stack)
+                await start.before_clients(drop_in.cluster())
+                nursery.start_soon(start.run, drop_in.cluster())
+                await wait_all_tasks_blocked()
+                drop_in.install_dump("later", 30)
+                drop_in.change_record(saves=1)
+
+    trio.run(race, drop_in.start())
+    assert (drop_in.days(), nodes.saves) == ({NAME: "later"} | dict.fromkeys(NODE_FILES, "monday"), [])
