@@ -64,7 +64,7 @@ async def test_one_at_another_port_is_asked_for_its_file(
 
 @pytest.mark.parametrize("told", ["dir", "dbfilename"])
 async def test_a_server_at_either_port_that_tells_half_of_its_path_may_own_it(tmp_path, nursery, told):
-    address = await start_scripted(nursery, lambda line: [b"name", b"other"] if line.endswith(told) else [])
+    address = await start_scripted(nursery, lambda line: {told: "other"} if line.endswith(told) else {})
     redis = Config.load(None, [f"port={free_port()}", f"tls-port={address.port}"])
     assert await trio.to_thread.run_sync(is_still_served, str(tmp_path / NAME), redis)
 
