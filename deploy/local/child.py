@@ -1,12 +1,10 @@
-"""Starts, watches and restarts one process of a local cluster: the I/O shell around supervision.py."""
+"""Starts, watches and restarts one process of a local cluster. To stop it, orderly_stop.py releases it."""
 
 from __future__ import annotations
 
-import math
 import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
-from enum import Enum
 from pathlib import Path
 from typing import Final
 
@@ -26,10 +24,9 @@ from deploy.local.processes import identify
 from deploy.local.record import Started
 from deploy.local.router_hints import repeat_hints
 from deploy.local.spawn import describe_exit, last_line
-from deploy.local.supervision import Order, ProcessAction, ProcessEvent, ProcessState, Supervision
+from deploy.local.supervision import Backoff
 
 GREET_MS: Final = 50
-EVENTS_MAX: Final = 64  # a run has only a few, so a full channel would be a bug
 EXIT_S: Final = 2  # for a process that has nothing left to save
 
 
@@ -81,10 +78,6 @@ class Spawner:
             )
 
 
-class _News(Enum):
-    EXITED = "exited"  # the stage decides which ProcessEvent that is, at the time when it is handled
-
-
 class Child:
     """One process of the cluster, across its restarts. `keep` must run."""
 
@@ -97,20 +90,23 @@ class Child:
         self.is_released = False
         self._cluster = cluster
         self._spawner = spawner
-        self._core = Supervision()
+        self._backoff = Backoff()
+        self._runs = 0
+        self._is_up = False  # the latest run has answered
+        self._woken = trio.Event()  # by `start` or by `release`
+        self._waiting = trio.CancelScope()  # of the present wait in `keep`
         self._ended = trio.Event()  # the supervision has ended; the process may still run
-        self._events, self._arriving = trio.open_memory_channel[ProcessEvent | _News](EVENTS_MAX)
         self._trouble = ""  # why the process could not be spawned
 
     def start(self) -> None:
         if not self._cluster.stage.is_ending:
-            self._events.send_nowait(ProcessEvent.START)
+            self._woken.set()
 
     async def release(self) -> Running | None:
         """Ends the supervision. Returns the process if it runs, also one that was started by hand."""
         self.is_released = True
-        if not self._ended.is_set():
-            self._events.send_nowait(ProcessEvent.RELEASE)
+        self._woken.set()
+        self._waiting.cancel("released")
         await self._ended.wait()
 
         key = running_as(self._cluster.plan, self.plan, self._cluster.record)
@@ -132,17 +128,18 @@ class Child:
 
     async def keep(self) -> None:
         """Supervises the process until it is released, or has ended for good."""
-        deadline = math.inf
-        async with trio.open_nursery() as nursery:
-            while self._core.state is not ProcessState.ENDED:
-                orders = await self._next_orders(deadline)
-                deadline = math.inf
-                for order in orders:
-                    if order.action is ProcessAction.ARM_BACKOFF:
-                        deadline = trio.current_time() + order.timer_ms / 1000
-                    else:
-                        await self._spawn(nursery)
-            nursery.cancel_scope.cancel("ended")
+        await self._woken.wait()
+        while not self.is_released:
+            began_ms = now_ms()
+            await self._spawn()  # a release waits for it, because the stop must find the process
+            if self.is_released:
+                break
+
+            with trio.CancelScope() as self._waiting:
+                await self._watch()
+                if self.is_released or (pause_ms := self._exited(now_ms() - began_ms)) is None:
+                    break
+                await trio.sleep(pause_ms / 1000)
         self._ended.set()
 
     async def abandon(self) -> None:
@@ -158,36 +155,33 @@ class Child:
             self.process.kill()
             await self.process.wait()
 
-    async def _next_orders(self, deadline: float) -> list[Order]:
-        with trio.move_on_at(deadline):
-            event = await self._arriving.receive()
-            return self._exited() if event is _News.EXITED else self._core.handle(event, now_ms())
-        return self._core.handle(ProcessEvent.TIMER, now_ms())
-
-    async def _spawn(self, nursery: trio.Nursery) -> None:
+    async def _spawn(self) -> None:
         cluster = self._cluster
         plan = self.plan
+        self._runs += 1
+        self._is_up = False
+
         key = running_as(cluster.plan, plan, cluster.record)
         try:
             self.process = await self._spawner.spawn(cluster, plan) if key is None else Adopted(key)
         except OSError as error:
             self.process = None
             self._trouble = f"{error.strerror}: {error.filename or cluster.plan.directory}"
-            self._events.send_nowait(_News.EXITED)
             return
 
         key = key or identify(self.process.pid)
         if key is not None:  # None: it has already exited, and `_watch` will report that
             started = Started(plan.name, plan.kind, plan.port, planned_role(plan), key)
             cluster.set_record(cluster.record.with_started(started))
-        nursery.start_soon(self._watch, self.process)
 
-    async def _watch(self, process: Running) -> None:
+    async def _watch(self) -> None:
+        """Returns when the latest run has ended."""
+        if self.process is None:
+            return
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._greet, process)
-            await process.wait()
+            nursery.start_soon(self._greet, self.process)
+            await self.process.wait()
             nursery.cancel_scope.cancel("it has ended")
-        await self._events.send(_News.EXITED)
 
     async def _greet(self, process: Running) -> None:
         """Waits until the process answers. Any reply counts, even LOADING."""
@@ -200,31 +194,33 @@ class Child:
                 await trio.sleep(GREET_MS / 1000)
 
         self.answered.set()
-        if self._core.lives > 1:
+        self._is_up = True
+        if self._runs > 1:
             self._cluster.reporter.note(f"{self.plan.name} is back (pid {process.pid})")
-        await self._events.send(ProcessEvent.READY)
 
     @property
     def has_failed(self) -> bool:
         """Whether the process could not be spawned, or has exited with an error of its own."""
         return self.process is None or (self.process.returncode or 0) > 0
 
-    def _exited(self) -> list[Order]:
+    def _exited(self, life_ms: int) -> int | None:
+        """Reports the end of a run. Returns the pause before the next one; None if there is none."""
         stage = self._cluster.stage
-        if self.has_failed and self._core.state is ProcessState.STARTING:
+        if self.has_failed and not self._is_up:
             self.ports.release()  # clients would wait in vain, and an older version binds them itself
 
-        restarts = self._spawner.restarts and stage.keeps_processes
-        was_stopped = self.process is not None and self.process.returncode == 0
-        orders = self._core.exited(
-            now_ms(), restarts=restarts, hurries=was_stopped and self.plan.kind == "router"
-        )
         if stage.is_starting:
             self._cluster.fail(self._account())
-        elif stage.keeps_processes:
-            then = f"restarting it in {orders[0].timer_ms / 1000:g} s" if orders else "it is not restarted"
-            self._cluster.reporter.note(f"{self._account()}: {then}")
-        return orders
+        if not stage.keeps_processes:
+            return None
+        if not self._spawner.restarts:
+            self._cluster.reporter.note(f"{self._account()}: it is not restarted")
+            return None
+
+        was_stopped = self.process is not None and self.process.returncode == 0
+        pause_ms = self._backoff.pause_ms(life_ms, hurries=was_stopped and self.plan.kind == "router")
+        self._cluster.reporter.note(f"{self._account()}: restarting it in {pause_ms / 1000:g} s")
+        return pause_ms
 
     def _account(self) -> str:
         if self.process is None:
