@@ -42,7 +42,7 @@ from deploy.local.upkeep import keep_logs_short, watch_disk
 _IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)  # by default, each would end the launcher
 
 
-class StartFailed(Exception):
+class StartFailed(Failed):
     """The cluster did not become ready. The text gives the reason and the log to read."""
 
 

@@ -1,6 +1,8 @@
 """What the state files of a local cluster's processes say, before those start."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from typing import TypeVar
 
 from client.errors import Failed
 from client.ports import BUS_OFFSET
@@ -17,6 +19,8 @@ from node.acl.user_lists import all_users
 from node.config.config import ConfigError
 from node.config.key_file import load_keyring
 from node.persistence.file_keys import FileKeys
+
+T = TypeVar("T")
 
 
 def read_state(plan: ClusterPlan, process: ProcessPlan) -> SavedState | None:
@@ -40,6 +44,14 @@ def state_shows(plan: ClusterPlan, process: ProcessPlan, holds: Callable[[SavedS
         return state is not None and holds(state)
     except (Failed, ValueError):
         return True  # the node reports a wrong key or a damaged file itself
+
+
+def from_readable_states(plan: ClusterPlan, read: Callable[[SavedState], T]) -> Iterator[T]:
+    """What `read` finds in each state file. The node reports one that is damaged."""
+    for process in plan.processes():
+        with suppress(Failed, ValueError):
+            if (state := read_state(plan, process)) is not None:
+                yield read(state)
 
 
 def any_state_shows(plan: ClusterPlan, holds: Callable[[SavedState], bool]) -> bool:
@@ -102,24 +114,23 @@ def voter_set_in(state: SavedState) -> VoterSet | None:
     return VoterSet.from_wire(acceptor.get("voter_set")) if isinstance(acceptor, Mapping) else None
 
 
-def decided_in(state: SavedState) -> dict[str, Plain]:
-    """The values of the registers, by name."""
+def registers_in(state: SavedState) -> dict[str, Value]:
     decided = (state.registers or {}).get("decided")
     items = decided.items() if isinstance(decided, Mapping) else ()
-    return {name: Value.from_wire(item).data for name, item in items}
+    return {name: Value.from_wire(item) for name, item in items}
+
+
+def decided_in(state: SavedState) -> dict[str, Plain]:
+    """The values of the registers, by name."""
+    return {name: value.data for name, value in registers_in(state).items()}
 
 
 def decided_settings(plan: ClusterPlan) -> dict[str, str]:
     """The newest cluster-wide settings that a readable state file has."""
-    known = [Settings()]
-
-    def collect(state: SavedState) -> bool:
-        known.append(Settings.from_data(decided_in(state).get(SETTINGS_REGISTER)))
-        return False
-
-    for process in plan.processes():
-        state_shows(plan, process, collect)
-    return max(known, key=lambda each: each.revision).values()
+    known = from_readable_states(
+        plan, lambda each: Settings.from_data(decided_in(each).get(SETTINGS_REGISTER))
+    )
+    return max([Settings(), *known], key=lambda each: each.revision).values()
 
 
 def decided_users(state: SavedState) -> dict[str, str]:

@@ -81,7 +81,7 @@ from deploy.local.record import (
 )
 from deploy.local.report import Reporter
 from deploy.local.service_manager import ServiceManager
-from deploy.local.shared_settings import USER, by_key, canonical, key_of, with_changes
+from deploy.local.shared_settings import USER, canonical, key_of, with_changes
 from deploy.local.wanted_cluster import (
     ANY_PORT,
     NO_ROUTER,
@@ -103,10 +103,6 @@ if TYPE_CHECKING:
 
 LAST_STEPS_S: Final = 3  # for a launcher whose nodes have ended
 LOCK_POLL_S: Final = 0.05
-
-
-class UpError(Exception):
-    """The cluster cannot be started. The text is one line for the user."""
 
 
 def up(options: UpOptions, reporter: InteractiveReporter, *, detach: bool) -> int:
@@ -149,16 +145,7 @@ def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] =
         lock = _take_directory(options)
         with contextlib.closing(contextlib.ExitStack()) as backup_files:  # they must not see our errors
             _Start(options, reporter, backup_files).run(fork_server, service_manager)
-    except (
-        StartFailed,
-        UpError,
-        PlanError,
-        RecordError,
-        PortTaken,
-        ConfigError,
-        StartError,
-        Failed,
-    ) as error:
+    except (Failed, PlanError, RecordError, PortTaken, ConfigError, StartError) as error:
         reporter.failed(str(error))
         return 1
     except OSError as error:
@@ -173,12 +160,14 @@ def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] =
 
 
 def _take_directory(options: UpOptions) -> DirectoryLock | None:
-    """The directory's lock; None for a dry run. Raises UpError if another launcher has it."""
-    lock = None if options.dry_run else _lock_after_stop(options.directory)
-    is_taken = _has_launcher(options.directory) if options.dry_run else lock is None
-    if is_taken:
-        raise UpError(_already_running(options.directory))
-    return lock
+    """The directory's lock; None for a dry run. Raises Failed if another launcher has it."""
+    if options.dry_run:
+        record = read_record(options.directory)
+        if record is None or not record.is_supervised():
+            return None
+    elif lock := _lock_after_stop(options.directory):
+        return lock
+    raise Failed(_already_running(options.directory))
 
 
 def _lock_after_stop(directory: Path) -> DirectoryLock | None:
@@ -202,40 +191,44 @@ class _Start:
         self._backup_files = backup_files
         self._names_only_node_port = bool(options.port) and options.router_port is None
         self._has_made_password = False
+        self._password: WantedPassword | None = None  # of --auth, which the started cluster must require
         self._first_data: StartData | None = None
 
         found = read_record(self._directory)
-        self._running = {} if found is None else find_running(found.plan(self._directory), found)
+        plan = None if found is None else found.plan(self._directory)
+        self._running = find_running(plan, found) if plan and found else {}
         self._origin = origin_of(self._directory, found)
         self._known = None if self._origin is Stage.CREATING else found
-        self._before = None if self._known is None else self._known.plan(self._directory)
-        self._failed_start = found if self._origin is Stage.CREATING else None
+        self._before = None if self._known is None else plan
+        self._has_router = self._before is not None and has_running_router(self._before, self._running)
+        self._failed_start = plan if self._origin is Stage.CREATING else None
         self._conf = FollowedConf(options, self._known, is_running=bool(self._running))
         self._options = self._conf.options
         self._companions: list[Companion] = []
+        self._restore: list[Companion] = []
         self._user_edits: UserEdits | None = None
 
     def run(self, fork_server: ForkServer | None, service_manager: ServiceManager) -> None:
         """Plans and checks the cluster, writes its files, and supervises it until it is stopped."""
         self._companions.append(service_manager)
         if self._known is not None and not self._known.formed:
-            self._check_first_start(self._known)
+            self._check_first_start()
         elif self._known is None and self._options.drop_in:
             self._take_place_of_redis()
         source = self._open_backup() if self._options.restore and self._known is None else None
         self._options = with_preset(self._options, self._known)
-        record = self._fitted(self._wanted_record(), source)
-        plan = record.plan(self._directory)
+        record = self._wanted_record()
+        plan = self._fitted(record.plan(self._directory), source)
+        record = replace(record, replicas=plan.replicas)
         config = self._check(plan)
         self._conf.tls.check(record, config)
         dump = self._examine_data(plan, config, source)
         if self._options.dry_run:
-            self._note_edits()
-            self._reporter.note(_describe_start(plan, self._known, self._running))
+            self._note(*self._conf.notes, _describe_start(plan, self._known, self._running))
             return
 
         try:
-            password = self._write_secrets(plan, config)
+            self._write_secrets(plan, config)
             self._follow_users(plan)
             dump.prepare(self._reporter)
             if self._known is not None and dump.data.found.has_lost_members:
@@ -252,23 +245,24 @@ class _Start:
                 if log is not None:
                     self._reporter = log
                     self._companions.append(log)
-                self._note_edits()
-                self._supervise(record, source, dump, password, fork_server)
+                self._note(*self._conf.notes)
+                self._supervise(Launched(plan, record, self._reporter, self._origin), dump, fork_server)
         except StartFailed:
             self._take_back(record)
             raise
 
-    def _note_edits(self) -> None:
-        for text in self._conf.notes:
+    def _note(self, *texts: str) -> None:
+        """Shows those that are not empty."""
+        for text in filter(None, texts):
             self._reporter.note(text)
 
-    def _check_first_start(self, known: ClusterRecord) -> None:
+    def _check_first_start(self) -> None:
         """A drop-in's router starts once the data is loaded. Nodes without it would be served empty."""
-        lacks_router = (
-            known.kind is ClusterKind.DROP_IN and f"router-{known.router_port}" not in self._running
-        )
-        if lacks_router and not was_opened(known.plan(self._directory)):
-            raise UpError(
+        plan = self._before
+        assert plan is not None
+        lacks_router = plan.kind is ClusterKind.DROP_IN and f"router-{plan.router_port}" not in self._running
+        if lacks_router and not was_opened(plan):
+            raise Failed(
                 f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
                 f" run grapevine down --dir {self._directory}, and repeat that start"
             )
@@ -299,6 +293,7 @@ class _Start:
             open_source(options.restore, None, self._reporter, key_file)
         )
         self._options = _as_saved(options, source)
+        self._restore = [_Restore(source, self._backup_files)]
         return source
 
     def _wanted_record(self) -> ClusterRecord:
@@ -314,7 +309,7 @@ class _Start:
             record = self._with_login(record)
         if known is None:
             record = with_room_to_spread(record)
-        if not has_running_router(record.plan(self._directory), running):
+        if not self._has_router:
             record = with_proxy_port(
                 record, self._directory, self._options.settings, is_new=known is None, any_port=any_port
             )
@@ -331,8 +326,7 @@ class _Start:
         plan = record.plan(self._directory)
         plan = replace(plan, settings=with_one_aclfile(plan))
         settings, note = with_member_login(plan, self._conf.lines_ever, is_new=self._known is None)
-        if note:
-            self._reporter.note(note)
+        self._note(note)
         return replace(record, settings=settings)
 
     def _follow_users(self, plan: ClusterPlan) -> None:
@@ -347,45 +341,44 @@ class _Start:
         self._user_edits = edits
         self._companions += [*reset, EditsAtStart(edits, plan, is_new=before is None, warns=not reset)]
 
-    def _fitted(self, record: ClusterRecord, source: BackupSource | None) -> ClusterRecord:
+    def _fitted(self, plan: ClusterPlan, source: BackupSource | None) -> ClusterPlan:
         """Leaves out a new drop-in's replica if its container lacks the memory. Raises Failed."""
         container = find_container()
         if container is None or self._running:
-            return record
-
-        plan = record.plan(self._directory)
+            return plan
         config = plan.config()
         if config.integer("memory-limit") == 0:  # the container may have swap
-            return record
+            return plan
 
         note = ""
         if self._known is None and self._options.drop_in and self._options.replicas is None:
             note = why_no_replica(container, plan, config, source)
         if note:
-            record = replace(record, replicas=0)
+            plan = replace(plan, replicas=0)
 
-        plan = record.plan(self._directory)
         check_processes(container, len(list(plan.processes())), has_run=self._known is not None)
         taken_over = source if self._options.drop_in else None
-        shortage = why_data_is_short(container, plan, config, taken_over)
-        for text in filter(None, (note, shortage)):
-            self._reporter.note(text)
-        return record
+        self._note(note, why_data_is_short(container, plan, config, taken_over))
+        return plan
 
     def _options_for(self, known: ClusterRecord) -> UpOptions:
         """The options without those that apply only to a new cluster."""
         options = self._options
         refuse_other_layout(known.settings, options.settings)
         changes, left_out = changes_beside_login(options.settings, known.settings, options.file_settings)
-        if left_out:
-            self._reporter.note(left_out)
+        self._note(left_out)
         if self._running and (
             keys := locks_members_out(known.settings, with_changes(known.settings, changes))
         ):
             self._reporter.note(f"warning: {' and '.join(keys)}: ignored until grapevine down and up")
             changes = tuple(each for each in changes if key_of(each) not in keys)
 
-        _check_router(options, known, self._running)
+        if self._has_router and options.router_port not in (None, known.router_port):
+            raise Failed(
+                f"the router of the cluster in {self._directory} still runs on port {known.router_port}:"
+                " leave --router-port and --no-router out, or stop all with grapevine down --dir"
+                f" {self._directory}"
+            )
         return replace(options, settings=changes, port=None if options.port == ANY_PORT else options.port)
 
     def _check(self, plan: ClusterPlan) -> Config:
@@ -401,7 +394,7 @@ class _Start:
 
         self._note_unusual_ports(plan)
         if self._running and self._options.tls and not ca_file(self._directory).exists():
-            raise UpError(
+            raise Failed(
                 f"--tls: the cluster in {self._directory} still runs without TLS: stop it with"
                 f" grapevine down --dir {self._directory}, then start it with --tls"
             )
@@ -420,8 +413,7 @@ class _Start:
             loaded_bytes = sum(each.size_bytes for each in source.parts)
         elif dump.data.choice.load is not None:
             loaded_bytes = dump.data.choice.load.path.stat().st_size
-        for text in (*dump.notes, *start_warnings(plan, config, dump.record, loaded_bytes)):
-            self._reporter.note(text)
+        self._note(*dump.notes, *start_warnings(plan, config, dump.record, loaded_bytes))
         return dump
 
     def _form_anew(self, known: ClusterRecord) -> None:
@@ -459,25 +451,32 @@ class _Start:
         if usual and plan.proxy_port not in (0, usual):
             self._reporter.note(f"plain clients get port {plan.proxy_port} instead of {usual}")
 
-    def _write_secrets(self, plan: ClusterPlan, config: Config) -> WantedPassword | None:
-        """Logs in with them. Returns the password of --auth, which the started cluster must require."""
+    def _write_secrets(self, plan: ClusterPlan, config: Config) -> None:
+        """Creates them, and logs in with them. Every later start uses them, so all checks come first."""
         options = self._options
-        if notice := empty_password_notice(self._directory, replaced=options.auth):
-            self._reporter.note(notice)
+        directory = self._directory
+        self._note(empty_password_notice(directory, replaced=options.auth))
+        self._has_made_password = options.auth and not read_password(directory)
 
-        self._has_made_password = options.auth and not read_password(self._directory)
         self._conf.tls.save()
-        _make_secrets(options, config, plan, self._reporter)
-        enter_own(self._directory, plan.settings)
-        if self._running:
-            return None
+        if options.tls or ca_file(directory).exists():
+            from deploy.local.access.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
+            from deploy.machines.certificates import foreign_notes  # noqa: PLC0415
 
-        known = self._known
-        if note := make_bus_key(plan, config, self._before):
-            self._reporter.note(note)
-        if not options.auth or plan.values.get("requirepass"):
-            return None
-        return WantedPassword(read_password(self._directory), self._has_made_password and known is not None)
+            certify_cluster(plan, config)
+            self._note(*foreign_notes(tls_directory(directory), ()))
+        if options.auth:
+            make_password(directory)
+        if options.encrypts:
+            make_encryption_key(directory)
+
+        enter_own(directory, plan.settings)
+        if self._running:
+            return
+        self._note(make_bus_key(plan, config, self._before))
+        if options.auth and not plan.values.get("requirepass"):
+            is_new = self._has_made_password and self._known is not None
+            self._password = WantedPassword(read_password(directory), is_new)
 
     def _write_record(self, record: ClusterRecord, plan: ClusterPlan) -> None:
         if self._failed_start is not None:
@@ -503,57 +502,51 @@ class _Start:
             if process.name not in names:
                 clear_directory(before.process_directory(process))
 
-    def _forget_failed_start(self, before: ClusterRecord) -> None:
+    def _forget_failed_start(self, plan: ClusterPlan) -> None:
         """Drops the shape of a cluster that has no client's data, and sets aside what it has loaded."""
-        plan = before.plan(self._directory)
-        needs_empty_nodes = bool(self._options.restore) or before.kind is ClusterKind.DROP_IN
+        needs_empty_nodes = bool(self._options.restore) or plan.kind is ClusterKind.DROP_IN
         forget_members(plan)
         for directory in map(plan.process_directory, plan.nodes()):
-            if needs_empty_nodes and has_data(directory, by_key(before.settings)):
+            if needs_empty_nodes and has_data(directory, plan.values):
                 aside = set_aside(directory)
                 assert aside is not None
-                for text in (
-                    f"the data of the unfinished start is in {aside}",
-                    *prune(self._directory, aside),
-                ):
-                    self._reporter.note(text)
+                self._note(f"the data of the unfinished start is in {aside}", *prune(self._directory, aside))
 
-    def _supervise(
-        self,
-        record: ClusterRecord,
-        source: BackupSource | None,
-        dump: DumpAtStart,
-        password: WantedPassword | None,
-        fork_server: ForkServer | None,
-    ) -> None:
+    def _supervise(self, cluster: Launched, dump: DumpAtStart, fork_server: ForkServer | None) -> None:
         options = self._options
-        plan = record.plan(self._directory)
+        plan = cluster.plan
         if not self._running:
             count = plan.router_count
             router = f" and {count} routers" if count > 1 else " and a router" * count
             self._reporter.progress(f"starting {many(plan.node_count, 'node')}{router}")
 
-        companions = self._companions
-        if source is not None:
-            companions.append(_Restore(source, self._backup_files))
-        companions += [dump, DumpAtStop()]
-
         launcher = Launcher(
-            Launched(plan, record, self._reporter, self._origin),
+            cluster,
             Spawner(restarts=options.restart, fork_server=fork_server),
             log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
-            companions=companions,
+            companions=[*self._companions, *self._restore, dump, DumpAtStop()],
             restored=dump.data.found.restore if self._known is None else "",
-            confirm=partial(self._confirm, password),
+            confirm=self._confirm,
         )
         launcher.run_as_process()
 
-    async def _confirm(self, password: WantedPassword | None, members: Sequence[Address]) -> list[str]:
-        try:
-            return await _confirm(self._options, password, self._reporter, members)
-        except Unconfirmed:
-            self._has_made_password = False  # its file must stay
-            raise
+    async def _confirm(self, members: Sequence[Address]) -> list[str]:
+        """Holds the options against what the cluster stores, which overrides them. Returns clients' hints."""
+        if self._password is not None:
+            try:
+                await require_password(members, self._password)
+            except Unconfirmed:
+                self._has_made_password = False  # its file must stay
+                raise
+
+        settings = self._options.settings
+        with contextlib.suppress(Failed):  # the launcher's user may lack the permission
+            for text in await overridden(members[0], settings):
+                self._reporter.note(f"warning: {text}")
+        if not canonical(settings).keys().isdisjoint(RELEVANT):
+            for each in await check_after_start(await observe_all(members)):
+                self._reporter.note(f"warning: {each}")
+        return await password_hint(members[0], self._directory)
 
     def _take_back(self, failed: ClusterRecord) -> None:
         """Restores the old record, so that the next start does not inherit the fault."""
@@ -591,45 +584,10 @@ def _last_written(path: Path) -> str:
     return time.strftime("%Y-%m-%d %H:%M", time.localtime(written_s))
 
 
-async def _confirm(
-    options: UpOptions, password: WantedPassword | None, reporter: Reporter, members: Sequence[Address]
-) -> list[str]:
-    """Holds the options against what the cluster stores, which overrides them. Returns hints for clients."""
-    if password is not None:
-        await require_password(members, password)
-    with contextlib.suppress(Failed):  # the launcher's user may lack the permission
-        for text in await overridden(members[0], options.settings):
-            reporter.note(f"warning: {text}")
-    if not canonical(options.settings).keys().isdisjoint(RELEVANT):
-        for each in await check_after_start(await observe_all(members)):
-            reporter.note(f"warning: {each}")
-    return await password_hint(members[0], options.directory)
-
-
-def _has_launcher(directory: Path) -> bool:
-    record = read_record(directory)
-    return record is not None and record.launcher is not None and is_alive(record.launcher)
-
-
 def _describe_start(plan: ClusterPlan, known: ClusterRecord | None, running: Collection[str]) -> str:
     names = some([each.name for each in plan.processes() if each.name not in running]) or "no process"
     shape = f"a new cluster of {many(plan.shards, 'shard')} with {many(plan.replicas, 'replica')} each"
     return f"would start {names}: {'the cluster' if known else shape} in {plan.directory}"
-
-
-def _make_secrets(options: UpOptions, config: Config, plan: ClusterPlan, reporter: Reporter) -> None:
-    """Creates the certificates, password and key. Every later start uses them, so all checks come first."""
-    if options.tls or ca_file(options.directory).exists():
-        from deploy.local.access.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
-        from deploy.machines.certificates import foreign_notes  # noqa: PLC0415
-
-        certify_cluster(plan, config)
-        for note in foreign_notes(tls_directory(options.directory), ()):
-            reporter.note(note)
-    if options.auth:
-        make_password(options.directory)
-    if options.encrypts:
-        make_encryption_key(options.directory)
 
 
 def _as_saved(options: UpOptions, source: BackupSource) -> UpOptions:
@@ -668,17 +626,3 @@ def _taken_over(options: UpOptions, running: Mapping[str, ProcessKey]) -> str:
         text += ". A new --auth or --at-rest-encryption protects them only after grapevine down and up"
         text += ": run both now, because a process that restarts before then gets it alone"
     return text
-
-
-def _check_router(options: UpOptions, known: ClusterRecord, running: Mapping[str, ProcessKey]) -> None:
-    """Refuses to move a running router to another port.
-
-    Raises:
-        UpError: the options ask for another port, or for no router.
-    """
-    runs = has_running_router(known.plan(options.directory), running)
-    if runs and options.router_port not in (None, known.router_port):
-        raise UpError(
-            f"the router of the cluster in {options.directory} still runs on port {known.router_port}: leave "
-            f"--router-port and --no-router out, or stop all with grapevine down --dir {options.directory}"
-        )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,10 +10,9 @@ from client.call import call_ok
 from client.errors import Failed
 from client.login import MEMBER_USER
 from deploy.local.access.password import password_settings, shared_config
-from deploy.local.member_states import state_shows
+from deploy.local.member_states import from_readable_states, registers_in
 from deploy.local.shared_settings import USER, by_key, with_changes
 from gossip.topology import USER_PREFIX
-from gossip.votes import Value
 from node.acl.rules import Account, CommandCatalogue, RuleError
 from node.acl.user_lines import OF_SHARDS, lines_by_name, read_aclfile, read_users
 from node.acl.user_lists import all_users
@@ -22,7 +21,6 @@ from node.config.config_file import split_rules
 if TYPE_CHECKING:
     from client.topology import Address
     from deploy.local.plan import ClusterPlan
-    from gossip.saved_state import SavedState
     from node.config.config import Config
 
 
@@ -38,19 +36,10 @@ async def users_at(address: Address) -> dict[str, str]:
 
 def stored_users(plan: ClusterPlan) -> dict[str, str]:
     """The newest rules in the readable state files, by name; '' for a deleted user."""
-    registers: list[tuple[str, Value]] = []
-
-    def collect(state: SavedState) -> bool:
-        decided = (state.registers or {}).get("decided")
-        for name, item in decided.items() if isinstance(decided, Mapping) else ():
-            if name.startswith(USER_PREFIX):
-                registers.append((name.removeprefix(USER_PREFIX), Value.from_wire(item)))
-        return False
-
-    for process in plan.processes():
-        state_shows(plan, process, collect)
+    registers = [each for found in from_readable_states(plan, registers_in) for each in found.items()]
     registers.sort(key=lambda each: each[1].version)
-    return all_users({name: str(value.data or "") for name, value in registers})
+    users = (each for each in registers if each[0].startswith(USER_PREFIX))
+    return all_users({name.removeprefix(USER_PREFIX): str(value.data or "") for name, value in users})
 
 
 def configured_lines(plan: ClusterPlan) -> tuple[Sequence[str], str]:
