@@ -6,7 +6,7 @@ identified by the lock that it holds on its directory.
 
 import signal
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, TypeAlias
 
 import trio
 
@@ -18,27 +18,10 @@ from gossip.state import LOCK_FILE
 POLL_INTERVAL_S: Final = 0.05  # without pidfds, the kernel reports an exit only to the parent
 
 
-class Running(Protocol):
-    """The part of trio.Process that a launcher needs."""
-
-    @property
-    def pid(self) -> int: ...
-
-    @property
-    def returncode(self) -> int | None:
-        """None while the process runs, and always for one that is not our child."""
-
-    def terminate(self) -> None: ...
-
-    def kill(self) -> None: ...
-
-    async def wait(self) -> object: ...
-
-
 class Adopted:
     """A process that this launcher did not start."""
 
-    returncode: int | None = None
+    returncode: int | None = None  # only a parent learns it
 
     def __init__(self, key: ProcessKey) -> None:
         self.key = key
@@ -48,19 +31,26 @@ class Adopted:
         return self.key.pid
 
     def terminate(self) -> None:
-        send_signal(self.key, signal.SIGTERM)
+        self.send_signal(signal.SIGTERM)
 
     def kill(self) -> None:
-        send_signal(self.key, signal.SIGKILL)
+        self.send_signal(signal.SIGKILL)
 
-    async def wait(self) -> None:
-        """Returns when it has ended."""
+    def send_signal(self, number: signal.Signals) -> None:
+        send_signal(self.key, number)
+
+    async def wait(self) -> int | None:
+        """Returns `returncode` when it has ended."""
         with pidfd_of(self.key.pid) as descriptor:
             while is_alive(self.key):  # checked after it is opened, so it cannot be for a reused pid
                 if descriptor is None:
                     await trio.sleep(POLL_INTERVAL_S)
                 else:
                     await trio.lowlevel.wait_readable(descriptor)
+        return self.returncode
+
+
+Running: TypeAlias = trio.Process | Adopted
 
 
 def find_running(plan: ClusterPlan, record: ClusterRecord) -> dict[str, ProcessKey]:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from deploy.container import find_container
 from deploy.local.record import cannot_write
-from deploy.local.report import InteractiveReporter, PipeReporter, Reporter, StartOutcome, relay
+from deploy.local.report import InteractiveReporter, PipeReporter, Reporter, relay
 from node.memory.guests import become_guest
 
 
@@ -48,7 +48,7 @@ def run_detached(
     if find_container() is not None:
         become_guest()  # otherwise a full cache would evict keys for this process, which only waits
     try:
-        outcome = relay(reading, reporter)
+        is_ready = relay(reading, reporter, directory / "launcher.log")
     except KeyboardInterrupt:
         reporter.quiet()
         os.kill(pid, signal.SIGINT)  # safe: the pid of an unreaped child cannot be reused
@@ -56,9 +56,7 @@ def run_detached(
         reporter.failed("interrupted before it was ready")
         return 130
 
-    if outcome is StartOutcome.SILENT:
-        reporter.failed(f"the launcher exited without a message: see {directory / 'launcher.log'}")
-    if outcome is not StartOutcome.READY:
+    if not is_ready:
         os.waitpid(pid, 0)
         return 1
     return 0

@@ -6,15 +6,10 @@ To store it elsewhere, use --set encryption-key-file=FILE.
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
 
-from deploy.local.access.password import shared_config
-from node.config.config_file import replace_file
-
-_KEY_BYTES: Final = 32
+from deploy.local.access.password import make_password, shared_config
 
 
 def encryption_key(directory: Path) -> Path:
@@ -37,4 +32,4 @@ def make_encryption_key(directory: Path) -> None:
     """
     file = encryption_key(directory)
     if not file.exists():
-        replace_file(file, f"{secrets.token_hex(_KEY_BYTES)}\n".encode())
+        make_password(directory, file.name)

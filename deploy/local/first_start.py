@@ -10,12 +10,11 @@ from pathlib import Path
 from typing import Final
 
 from deploy.local.adoption import find_running
-from deploy.local.life import Stage, find_origin
+from deploy.local.life import Stage
 from deploy.local.member_states import state_shows
 from deploy.local.node_directory import has_data
 from deploy.local.plan import ClusterPlan
 from deploy.local.record import ClusterRecord
-from deploy.local.shared_settings import by_key
 from gossip.state import STATE_FILE
 from node.config.config_file import replace_file
 
@@ -24,19 +23,16 @@ ANEW_FILE: Final = "cluster.formed-anew"  # its nodes may be empty, and yet no s
 
 
 def origin_of(directory: Path, record: ClusterRecord | None) -> Stage:
-    """The stage in which a launcher begins in the directory that has this record."""
+    """The stage in which a launcher begins. Only with CREATING may it set the directory's data aside."""
     if record is None:
         return Stage.CREATING
-
     plan = record.plan(directory)
-    settings = by_key(record.settings)
-    is_anew = (directory / ANEW_FILE).exists()
-    return find_origin(
-        is_running=bool(find_running(plan, record)),
-        is_formed=record.formed,
-        was_opened=was_opened(plan),
-        has_data=is_anew or any(has_data(plan.process_directory(each), settings) for each in plan.nodes()),
-    )
+    if find_running(plan, record):
+        return Stage.ADOPTING
+
+    has_files = any(has_data(plan.process_directory(each), plan.values) for each in plan.nodes())
+    may_hold_writes = was_opened(plan) and (has_files or (directory / ANEW_FILE).exists())
+    return Stage.STARTING if record.formed or may_hold_writes else Stage.CREATING
 
 
 def was_opened(plan: ClusterPlan) -> bool:

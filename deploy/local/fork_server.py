@@ -32,7 +32,7 @@ import trio
 from deploy.local.adoption import Adopted
 from deploy.local.heap_gaps import fill_gaps
 from deploy.local.loaded_files import LoadedFiles
-from deploy.local.processes import identify, send_signal, show_own_arguments
+from deploy.local.processes import ProcessKey, identify, show_own_arguments
 from deploy.local.spawn import grapevine_argv
 from node.engine.data.accounts import trim_malloc
 from node.lifecycle.preload import AT_START_OR_NEVER, preload
@@ -43,13 +43,11 @@ PROGRAM: Final = ("deploy.cli", "node.server", "router.server")
 ON_DEMAND: Final = ("console.pages", *AT_START_OR_NEVER)
 
 
-class Forked:
-    """A process that the fork server started. Has the part of trio.Process that the launcher uses."""
+class Forked(Adopted):
+    """A process that the fork server started, and whose exit status it reports."""
 
     def __init__(self, pid: int) -> None:
-        self.pid = pid
-        self._key = identify(pid)  # None: it has ended already
-        self.returncode: int | None = None  # None while it runs, and if its status is unknown
+        super().__init__(identify(pid) or ProcessKey(pid, -1, ""))  # if it has ended, no process matches
         self._ended = trio.Event()
 
     def ended(self, status: int | None) -> None:
@@ -59,19 +57,7 @@ class Forked:
 
     async def watch(self) -> None:
         """Waits for the exit directly, after the fork server has died."""
-        if self._key is not None:
-            await Adopted(self._key).wait()
-        self.ended(None)
-
-    def terminate(self) -> None:
-        self.send_signal(signal.SIGTERM)
-
-    def kill(self) -> None:
-        self.send_signal(signal.SIGKILL)
-
-    def send_signal(self, number: signal.Signals) -> None:
-        if self._key is not None:
-            send_signal(self._key, number)
+        self.ended(await super().wait())
 
     async def wait(self) -> int | None:
         await self._ended.wait()

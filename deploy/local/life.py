@@ -7,7 +7,7 @@
                               SERVING <-- STOPPING or INTERRUPTED, if a primary cannot save
 
 The stage alone says whether the processes hold clients' data, what the exit of one means, and whether unsaved
-data may be given up. `find_origin` says in which stage a launcher begins.
+data may be given up. first_start.py says in which stage a launcher begins.
 """
 
 from enum import Enum
@@ -75,18 +75,3 @@ TABLE: Final = {
 
 def next_stage(stage: Stage, event: LifeEvent) -> Stage:
     return TABLE.get((stage, event), stage)
-
-
-def find_origin(*, is_running: bool, is_formed: bool, was_opened: bool, has_data: bool) -> Stage:
-    """The stage in which a launcher begins. Only with CREATING may it set the directory's data aside.
-
-    Args:
-        is_running: a process of the cluster runs.
-        is_formed: a start has been completed.
-        was_opened: a first start has come so far that clients could write.
-        has_data: a node has a snapshot or a log.
-    """
-    if is_running:
-        return Stage.ADOPTING
-    may_hold_writes = is_formed or (was_opened and has_data)
-    return Stage.STARTING if may_hold_writes else Stage.CREATING

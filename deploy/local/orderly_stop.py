@@ -13,7 +13,7 @@ that the clients keep their connections, and otherwise when it shows.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -91,7 +91,7 @@ class OrderlyStop:
             primaries = self.last_save.primaries or {each.plan.port for each in nodes if each.plan.primary}
             await self._end("replicas", [each for each in nodes if each.plan.port not in primaries])
             await self._end("primaries", [each for each in nodes if each.plan.port in primaries])
-            await self._take_steps(each.after_nodes_end for each in self._companions)
+            await cluster.run_until(_is_killing, self._tell_companions)
 
             if self._shutdown is not None:
                 self._shutdown.finish()
@@ -128,15 +128,12 @@ class OrderlyStop:
             self._cluster.reporter.note(f"{'; '.join(troubles)}; it tries again")
             await self._check_primaries()  # one by one, for which the disk may have room
 
-    async def _take_steps(self, steps: Iterable[Callable[[Launched, LastSave], Awaitable[None]]]) -> None:
-        async def take_all() -> None:
-            for step in steps:
-                try:
-                    await step(self._cluster, self.last_save)
-                except Failed as error:
-                    self.troubles.append(str(error))
-
-        await self._cluster.run_until(_is_killing, take_all)
+    async def _tell_companions(self) -> None:
+        for companion in self._companions:
+            try:
+                await companion.after_nodes_end(self._cluster, self.last_save)
+            except Failed as error:
+                self.troubles.append(str(error))
 
     async def _end(self, name: str, children: Sequence[Child]) -> None:
         await trio.lowlevel.checkpoint_if_cancelled()

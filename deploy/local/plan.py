@@ -164,10 +164,6 @@ def sentinel_hint(address: Address, needs: ClientOptions, name: str = "mymaster"
     return f'         or redis.Sentinel({arguments}).master_for("{name}")'
 
 
-def _endpoint_settings(endpoints: EndpointPorts) -> tuple[str, ...]:
-    return tuple(f"{name}={port}" for name, port in zip(ENDPOINT_PARAMETERS, endpoints.ports(), strict=True))
-
-
 def proxy_port_in(settings: Sequence[str]) -> int:
     """The router's port for plain clients; 0 if it has none."""
     value = by_key(settings).get(PROXY_PORT, "")
@@ -519,13 +515,12 @@ def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
         yield f"memcached-nodes={memcached_nodes(plan, plan.node_ports)}"
         yield f"maxmemory={MEMCACHED_BYTES}"
     elif process.kind == "node":
-        if (
-            plan.kind is ClusterKind.THREADS
-        ):  # one cache on several cores: a dead node must not stop the others
+        if plan.kind is ClusterKind.THREADS:  # a dead node must not stop the rest of the cache
             yield f"maxmemory={MEMCACHED_BYTES // plan.shards}"
             yield "cluster-require-full-coverage=no"
     elif plan.endpoints is not None:
-        yield from _endpoint_settings(plan.endpoints)
+        for name, port in zip(ENDPOINT_PARAMETERS, plan.endpoints.ports(), strict=True):
+            yield f"{name}={port}"
 
     if process.kind == "router" and plan.memcached_port:
         yield f"{door}={plan.memcached_port}"

@@ -112,18 +112,12 @@ def read_record(directory: Path) -> ClusterRecord | None:
         fields = json.loads(path.read_text())
         if fields.pop("format") not in (FORMAT, FORMAT_WITH_OWN_PORTS):
             raise RecordError(f"{path} was written by another version of Grapevine: choose another --dir")
-        record = ClusterRecord(
-            **{
-                **fields,
-                "launcher": _key(fields["launcher"]),
-                "settings": tuple(fields.get("settings", ())),
-                "zones": tuple(fields.get("zones", ())),
-                "ports": tuple(fields.get("ports", ())),
-                "own_ports": tuple(fields.get("own_ports", ())),
-                "endpoints": EndpointPorts(**fields["endpoints"]) if fields.get("endpoints") else None,
-                "started": tuple(Started(**{**each, "key": _key(each["key"])}) for each in fields["started"]),
-            }
-        )
+        fields["launcher"] = _key(fields["launcher"])
+        fields["endpoints"] = EndpointPorts(**fields["endpoints"]) if fields.get("endpoints") else None
+        fields["started"] = tuple(Started(**{**each, "key": _key(each["key"])}) for each in fields["started"])
+        for name in ("settings", "zones", "ports", "own_ports"):
+            fields[name] = tuple(fields.get(name, ()))
+        record = ClusterRecord(**fields)
     except FileNotFoundError:
         return None
     except OSError as error:

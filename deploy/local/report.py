@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import asdict
-from enum import Enum
+from pathlib import Path
 from typing import IO, Final, Protocol
 
 from client.inspection.cluster_view import Row
@@ -67,7 +67,7 @@ class PipeReporter:
 
     def __init__(self, descriptor: int) -> None:
         self._pipe: IO[str] | None = os.fdopen(descriptor, "w")  # None once nobody waits for messages
-        self._log = Log()
+        self._unsaid = b""  # the lines that the log could not take yet
 
     def _send(self, message: dict[str, object]) -> None:
         if self._pipe is None:
@@ -81,28 +81,22 @@ class PipeReporter:
         self._send({"progress": text, "part": part})
 
     def note(self, text: str) -> None:
-        self._log.say(text)
+        self._log(text)
         self._send({"note": text})
 
     def ready(self, rows: Sequence[Row], hints: Sequence[str], *, plain: bool = False) -> None:
-        self._log.say("the cluster is ready")
+        self._log("the cluster is ready")
         self._send({"ready": [asdict(row) for row in rows], "hints": list(hints), "plain": plain})
         if self._pipe is not None:
             self._pipe.close()
             self._pipe = None
 
     def failed(self, text: str) -> None:
-        self._log.say(text)
+        self._log(text)
         self._send({"failed": text})
 
-
-class Log:
-    """A detached launcher's log, on standard output. While the disk is full, lines wait in a buffer."""
-
-    def __init__(self) -> None:
-        self._unsaid = b""  # the lines that could not be written yet
-
-    def say(self, text: str) -> None:
+    def _log(self, text: str) -> None:
+        """Writes to standard output. While the disk is full, lines wait in a buffer."""
         line = f"{time.strftime('%Y-%m-%d %H:%M:%S')} {text}\n".encode()
         if len(self._unsaid) + len(line) <= UNSAID_BYTES_MAX:
             self._unsaid += line
@@ -111,16 +105,8 @@ class Log:
                 self._unsaid = self._unsaid[os.write(sys.stdout.fileno(), self._unsaid) :]
 
 
-class StartOutcome(Enum):
-    """How the start of a detached launcher has ended."""
-
-    READY = "ready"
-    FAILED = "failed"  # it has reported why
-    SILENT = "silent"  # the pipe closed without either message
-
-
-def relay(descriptor: int, reporter: Reporter) -> StartOutcome:
-    """Passes the pipe's messages to `reporter`, until the start has ended."""
+def relay(descriptor: int, reporter: Reporter, log: Path) -> bool:
+    """Passes the pipe's messages to `reporter`, until the start has ended. Returns whether it has worked."""
     with os.fdopen(descriptor) as pipe:
         for line in pipe:
             message = json.loads(line)
@@ -130,10 +116,12 @@ def relay(descriptor: int, reporter: Reporter) -> StartOutcome:
                 reporter.note(message["note"])
             elif "failed" in message:
                 reporter.failed(message["failed"])
-                return StartOutcome.FAILED
+                return False
             elif "ready" in message:
                 reporter.ready(
                     [Row(**row) for row in message["ready"]], message["hints"], plain=message["plain"]
                 )
-                return StartOutcome.READY
-    return StartOutcome.SILENT
+                return True
+
+    reporter.failed(f"the launcher exited without a message: see {log}")
+    return False

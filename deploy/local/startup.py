@@ -52,7 +52,7 @@ class Startup:
         self._spawner = spawner
         self._companions = companions
         self._restored = restored
-        self._confirm = confirm
+        self._confirm = None if cluster.plan.kind is ClusterKind.MEMCACHED else confirm
         self._origin = cluster.stage  # the stage in which the launcher began
         self._adopts = self._origin is Stage.ADOPTING
         self._holders = [each for each in companions if each.holds_clients]  # these act before any client may
@@ -75,11 +75,7 @@ class Startup:
         forming = Forming(self._cluster, self._cluster.plan, adopts=self._adopts)
         try:
             await forming.run()
-            if (
-                forming.waiting_for
-                and self._confirm is not None
-                and self._cluster.plan.kind is not ClusterKind.MEMCACHED
-            ):
+            if forming.waiting_for and self._confirm is not None:
                 # It must not serve without the given password.
                 await self._confirm(list(forming.members or forming.seen))
             await self._conclude(forming, is_taken_over=True)
@@ -198,7 +194,7 @@ class Startup:
 
         members = forming.members
         hints: Sequence[str] = ()
-        if self._confirm is not None and cluster.plan.kind is not ClusterKind.MEMCACHED:
+        if self._confirm is not None:
             hints = await self._confirm(list(members))
 
         cluster.handle(LifeEvent.READY)

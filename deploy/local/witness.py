@@ -35,7 +35,11 @@ _FOR_CLIENTS: Final = frozenset(
 async def run_witness(cluster: Launched, spawner: Spawner, task_status: trio.TaskStatus[None]) -> None:
     """Starts one if it is needed, and fails the start if it exits. A cancellation leaves it running."""
     router = cluster.plan.router()
-    if router is None or not _is_missed(cluster, router):
+    if (
+        router is None
+        or running_as(cluster.plan, router, cluster.record)
+        or not _is_needed(cluster.plan, router)
+    ):
         task_status.started()
         return
 
@@ -71,11 +75,6 @@ async def end_witness(cluster: Launched) -> None:
                 await process.wait()
             process.kill()
             await process.wait()
-
-
-def _is_missed(cluster: Launched, router: ProcessPlan) -> bool:
-    """Whether the router does not run, although its vote is needed."""
-    return not running_as(cluster.plan, router, cluster.record) and _is_needed(cluster.plan, router)
 
 
 def _is_needed(plan: ClusterPlan, router: ProcessPlan) -> bool:

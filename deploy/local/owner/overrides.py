@@ -111,7 +111,11 @@ class Reset(Companion):
         self, plan: ClusterPlan, kept: dict[str, str] | None, lines: Sequence[str], edited: Collection[str]
     ) -> None:
         self._users = {name: line.partition(" ")[2] for name, line in configured_users(plan).items()}
-        stored = self._stored_settings(plan, lines) | self._stored_users(plan)
+        in_file = by_key(lines)
+        stored = {
+            name: text for name, text in decided_settings(plan).items() if belongs_in_file(name, in_file)
+        }
+        stored |= self._stored_users(plan)
 
         lasting = set(stored.items()) if kept is None else stored.items() & kept.items()
         lasting -= by_key(plan.settings).items()
@@ -127,11 +131,6 @@ class Reset(Companion):
             self._log_mark.unlink(missing_ok=True)
         else:
             self._log_mark.touch()
-
-    @staticmethod
-    def _stored_settings(plan: ClusterPlan, lines: Sequence[str]) -> dict[str, str]:
-        in_file = by_key(lines)
-        return {name: text for name, text in decided_settings(plan).items() if belongs_in_file(name, in_file)}
 
     def _stored_users(self, plan: ClusterPlan) -> dict[str, str]:
         """Those that differ from the configuration, except the ones as which Grapevine logs in."""
