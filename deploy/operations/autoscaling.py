@@ -18,6 +18,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from client.text import many
+
 AIM: Final = 2 / 3  # the target, as a fraction of the way from the lower bound to the upper one
 SLACK: Final = 1e-9  # tolerance for floating-point rounding
 
@@ -117,7 +119,7 @@ class Autoscaler:
         known = [reading for reading in readings if reading is not None]
         if not shards or len(known) < shards:
             self._since_ms = None
-            return self._stay(shards, f"{shards - len(known)} of {shards} shards are not measured yet")
+            return Decision(shards, True, f"{shards - len(known)} of {shards} shards are not measured yet")
         means = {name: sum(each[name] for each in known) / shards for name in policy.bounds}
         wanted, why = self._judge(shards, means)
         if wanted == shards:
@@ -130,40 +132,29 @@ class Autoscaler:
         if self._rests_until_ms is not None:
             left_ms = max(left_ms, self._rests_until_ms - now_ms)
         if left_ms > 0:
-            return self._stay(
-                shards, f"{why}; {wanted} shards if that lasts for {math.ceil(left_ms / 1000)} s"
-            )
-        return Decision(wanted, False, f"{why}: {_shards(shards)} become{'s' * (shards == 1)} {wanted}")
-
-    @staticmethod
-    def _stay(shards: int, reason: str) -> Decision:
-        return Decision(shards, True, reason)
+            left_s = math.ceil(left_ms / 1000)
+            return Decision(shards, True, f"{why}; {wanted} shards if that lasts for {left_s} s")
+        return Decision(wanted, False, f"{why}: {many(shards, 'shard')} become{'s' * (shards == 1)} {wanted}")
 
     def _judge(self, shards: int, means: Mapping[str, float]) -> tuple[int, str]:
         """The number of shards for these means, ignoring the waiting periods, and the reason."""
         policy = self._policy
-        least, most = policy.shards_min, policy.shards_max
+        least, most, bounds = policy.shards_min, policy.shards_max, policy.bounds
         if not least <= shards <= most:
             return min(max(shards, least), most), f"{least} to {most} shards are allowed"
-        needed = max(
-            math.ceil(shards * means[name] / each.aim - SLACK) for name, each in policy.bounds.items()
-        )
-        above = [name for name, each in policy.bounds.items() if means[name] > each.high]
+        needed = max(math.ceil(shards * means[name] / each.aim - SLACK) for name, each in bounds.items())
+        above = [name for name, each in bounds.items() if means[name] > each.high]
         if above:
-            summary = ", ".join(
-                f"{self._describe(name, means)} (at most {self._bound(name, 1)})" for name in above
-            )
+            summary = ", ".join(self._describe(name, means, "at most", bounds[name].high) for name in above)
             if shards == most:
-                return shards, f"{summary}, but more than {_shards(most)} are not allowed"
+                return shards, f"{summary}, but more than {many(most, 'shard')} are not allowed"
             return min(max(needed, shards + 1), most), summary
         if all(means[name] < each.low for name, each in policy.bounds.items()):
-            summary = ", ".join(
-                f"{self._describe(name, means)} (at least {self._bound(name, 0)})" for name in means
-            )
+            summary = ", ".join(self._describe(name, means, "at least", bounds[name].low) for name in means)
             if shards == least:
-                return shards, f"{summary}, but fewer than {_shards(least)} are not allowed"
+                return shards, f"{summary}, but fewer than {many(least, 'shard')} are not allowed"
             if needed >= shards:
-                return shards, f"{summary}, but too much for {_shards(shards - 1)}"
+                return shards, f"{summary}, but too much for {many(shards - 1, 'shard')}"
             return max(needed, least), summary
         return shards, ", ".join(self._describe(name, means) for name in means) + ": within bounds"
 
@@ -173,17 +164,11 @@ class Autoscaler:
                 return name
         return ""
 
-    def _describe(self, name: str, means: Mapping[str, float]) -> str:
-        return f"{name} is at {_number(means[name])}{self._policy.bounds[name].unit}"
-
-    def _bound(self, name: str, which: int) -> str:
-        each = self._policy.bounds[name]
-        return f"{_number((each.low, each.high)[which])}{each.unit}"
+    def _describe(self, name: str, means: Mapping[str, float], rule: str = "", bound: float = 0) -> str:
+        unit = self._policy.bounds[name].unit
+        text = f"{name} is at {_number(means[name])}{unit}"
+        return f"{text} ({rule} {_number(bound)}{unit})" if rule else text
 
 
 def _number(value: float) -> str:
     return f"{value:.0f}" if value >= 10 else f"{value:.2g}"
-
-
-def _shards(count: int) -> str:
-    return f"{count} shard{'s' * (count > 1)}"

@@ -101,11 +101,7 @@ async def _despite_failover(
 async def _check(rolling: RollingRestart, record: ClusterRecord, force: bool, views: Views) -> None:
     await _refuse_other_databases(record)
     if not force:
-        await _refuse_data_loss(rolling, views)
-
-
-async def _refuse_data_loss(rolling: RollingRestart, views: Views) -> None:
-    await rolling.refuse_data_loss([each for each in views.values() if each.plain and each.keys], views)
+        await rolling.refuse_data_loss([each for each in views.values() if each.plain and each.keys], views)
 
 
 async def _change(rolling: RollingRestart, record: ClusterRecord, force: bool, views: Views) -> None:

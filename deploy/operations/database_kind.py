@@ -31,8 +31,7 @@ from node.backups.primaries import TRY_AGAIN, first_failure
 from node.cluster.time_limits import FREEZE_S
 from node.databases import SETTING
 from node.engine.data.database_layout import Place
-from node.kinds.change import SINCE, KindChange, Stage, Step
-from node.version import is_at_least
+from node.kinds.change import KindChange, Stage, Step
 
 T = TypeVar("T")
 
@@ -123,8 +122,6 @@ class DatabaseChange:
         for view in (each for each in members.values() if isinstance(each, NodeView)):
             if not view.cluster or view.plain:
                 raise Failed(f"{view.address} is not in cluster mode, so all its databases are on one shard")
-            if not is_at_least(view.version, SINCE):
-                raise Failed(f"{view.address} runs version {view.version or 'unknown'}: upgrade it to 0.10")
         shards = [each for each in ClusterView.of(members).shards() if each.owned]
         if sum(last - first + 1 for each in shards for first, last in each.owned) != SLOT_COUNT:
             raise NotYet("some slots have no primary that answers, or are moving")

@@ -302,7 +302,7 @@ class PatternDeletion:
             yield node, prefix
 
     async def _announce(self, primaries: Iterable[_Primary]) -> None:
-        """Leaves the audit line on the first primary that knows the command. Those of 0.6 do not."""
+        """Leaves the audit line on the first primary that knows the command. Redis does not."""
         for primary in primaries:
             async with self._open(primary) as (node, _):
                 reply = await node.request(*self.announcement)

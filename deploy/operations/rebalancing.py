@@ -43,64 +43,60 @@ def rebalance(
         by: one of MEASURES.
         use_empty: nodes without a role also get a share, and become shards.
     """
+
+    async def run(stop: trio.Event) -> int:
+        await _balance_slots(address, reporter, stop, by=by, dry_run=dry_run, use_empty=use_empty)
+        await repair_placement(address, reporter, stop, dry_run=dry_run)
+        await spread_primaries(address, reporter, stop, dry_run=dry_run)
+        return 0
+
     try:
-        return trio.run(until_interrupted, _Rebalance(address, reporter, by, dry_run, use_empty).run)
+        return trio.run(until_interrupted, run)
+    except Interrupted:
+        reporter.note("interrupted: the cluster is consistent, and the remaining slots were not moved")
+        return 130
     except Failed as error:
         reporter.failed(str(error))
         return 1
 
 
-class _Rebalance:
-    def __init__(
-        self, address: Address, reporter: InteractiveReporter, by: str, dry_run: bool, use_empty: bool
-    ) -> None:
-        self._by = by
-        self._address = address
-        self._reporter = reporter
-        self._dry_run = dry_run
-        self._use_empty = use_empty
-
-    async def run(self, stop: trio.Event) -> int:
-        try:
-            await self._move_slots(stop)
-            await repair_placement(self._address, self._reporter, stop, dry_run=self._dry_run)
-            await spread_primaries(self._address, self._reporter, stop, dry_run=self._dry_run)
-        except Interrupted:
-            self._reporter.note(
-                "interrupted: the cluster is consistent, and the remaining slots were not moved"
-            )
-            return 130
-        return 0
-
-    async def _move_slots(self, stop: trio.Event) -> None:
-        views = await see(self._address, needs_slots=False, needs_all=False)
-        if any(view.plain for view in views.values()):
-            raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
-        nodes = nodes_of(dict(enumerate(views[at] for at in sorted(views))), {})
-        wanted = [node for node in nodes if node.slots or (self._use_empty and not node.primary_id)]
-        owned = {node.id: node.slots for node in nodes if node.slots}
-        shape = next((view.shape for view in views.values() if view.shape is not None), None)
-        if shape is not None and len(wanted) > max(shape.shards, len(owned)):
-            raise Failed(
-                f"--use-empty would make {len(wanted)} shards, and the cluster would return to its"
-                f" wanted shape of {shape.shards}. Use grapevine scale --shards N, or send CLUSTER SHAPE NONE"
-            )
-        primaries, measure = [view.address for view in views.values() if view.owned], MEASURES[self._by]
-        weights = await slot_weights(primaries, measure) if measure else None
-        moves = plan_moves(owned, [node.id for node in wanted], weights)
-        if not moves:
-            self._reporter.note(f"all {len(wanted)} shards are already balanced")
-            return
-        check_copies(missed_replicas(views.values(), moves))
-        crowding = await check_moves(views.values(), nodes, moves)
-        await show_moves(self._reporter, nodes, moves, views)
-        if warning := await room_warning(nodes, moves, views.values()) or crowding:
-            self._reporter.note(warning)
-            if not await is_accepted(self._reporter, (), stop, has_warned=True):
-                raise Interrupted
-        if not self._dry_run:
-            await move_slots(moves, {view.id: at for at, view in views.items()}, self._reporter, stop)
-            self._reporter.note(f"all {len(wanted)} shards are balanced")
+async def _balance_slots(
+    address: Address,
+    reporter: InteractiveReporter,
+    stop: trio.Event,
+    *,
+    by: str,
+    dry_run: bool,
+    use_empty: bool,
+) -> None:
+    views = await see(address, needs_slots=False, needs_all=False)
+    if any(view.plain for view in views.values()):
+        raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
+    nodes = nodes_of(dict(enumerate(views[at] for at in sorted(views))), {})
+    wanted = [node for node in nodes if node.slots or (use_empty and not node.primary_id)]
+    owned = {node.id: node.slots for node in nodes if node.slots}
+    shape = next((view.shape for view in views.values() if view.shape is not None), None)
+    if shape is not None and len(wanted) > max(shape.shards, len(owned)):
+        raise Failed(
+            f"--use-empty would make {len(wanted)} shards, and the cluster would return to its"
+            f" wanted shape of {shape.shards}. Use grapevine scale --shards N, or send CLUSTER SHAPE NONE"
+        )
+    primaries, measure = [view.address for view in views.values() if view.owned], MEASURES[by]
+    weights = await slot_weights(primaries, measure) if measure else None
+    moves = plan_moves(owned, [node.id for node in wanted], weights)
+    if not moves:
+        reporter.note(f"all {len(wanted)} shards are already balanced")
+        return
+    check_copies(missed_replicas(views.values(), moves))
+    crowding = await check_moves(views.values(), nodes, moves)
+    await show_moves(reporter, nodes, moves, views)
+    if warning := await room_warning(nodes, moves, views.values()) or crowding:
+        reporter.note(warning)
+        if not await is_accepted(reporter, (), stop, has_warned=True):
+            raise Interrupted
+    if not dry_run:
+        await move_slots(moves, {view.id: at for at, view in views.items()}, reporter, stop)
+        reporter.note(f"all {len(wanted)} shards are balanced")
 
 
 async def room_warning(

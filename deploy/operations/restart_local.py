@@ -112,7 +112,7 @@ def restart(
                 trio.run(partial(rolling.describe, wanted, force=force))
                 return 0
             return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
-    except (Failed, PortTaken, RecordError, ConfigError, OSError) as error:
+    except (Failed, PlanError, PortTaken, RecordError, ConfigError, OSError) as error:
         reporter.failed(str(error))
         return 1
 
@@ -120,15 +120,12 @@ def restart(
 def _merged(
     before: Sequence[str], lines: Sequence[str], typed: Sequence[str], reporter: Reporter
 ) -> tuple[str, ...]:
-    """The cluster's settings with the changes of --config and --set. Raises ConfigError."""
+    """The cluster's settings with the changes of --config and --set. Raises ConfigError or PlanError."""
     changes = (*lines, *typed)
     for setting in changes:
         if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
             raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")
-    try:
-        refuse_other_layout(before, changes)
-    except PlanError as error:
-        raise ConfigError(str(error)) from None
+    refuse_other_layout(before, changes)
 
     of_file = [each for each in lines if key_of(each) not in by_key(typed)]
     changes, left_out = changes_beside_login(changes, before, of_file)
@@ -384,25 +381,21 @@ class RollingRestart:
         return await self._settle()
 
     async def _settle(self, ended: tuple[ProcessPlan, ProcessKey] | None = None) -> dict[Address, NodeView]:
-        """As `wait_healthy`. While troubles are borne, it is enough that all processes answer."""
+        """As `wait_healthy`. While troubles are borne, it is enough that all processes answer.
+
+        Args:
+            ended: a process that is restarting, and the key of its previous run. Failed if it does not start.
+        """
         if not self._bears_troubles:
-            return await self.wait_healthy(ended)
+            return await wait_healthy(self._names, partial(self._check_started, ended))
         await wait_healthy(self._names, partial(self._check_started, ended), only_answers=True)
         with suppress(Unhealthy):
             return await wait_healthy(self._names, limit_s=PATIENCE_S)
         return await wait_healthy(self._names, only_answers=True)
 
-    async def wait_healthy(
-        self, ended: tuple[ProcessPlan, ProcessKey] | None = None
-    ) -> dict[Address, NodeView]:
-        """Waits until all members answer and each replica could take over. Returns their views.
-
-        Args:
-            ended: a process that is restarting, and the key of its previous run.
-        Raises:
-            Failed: the cluster is not healthy within HEALTHY_S, or that process does not start.
-        """
-        return await wait_healthy(self._names, partial(self._check_started, ended))
+    async def wait_healthy(self) -> dict[Address, NodeView]:
+        """The views of all members, once each replica could take over. Raises Unhealthy."""
+        return await wait_healthy(self._names)
 
     def _key_of(self, process: ProcessPlan) -> ProcessKey | None:
         return next((each.key for each in self.record.started if each.name == process.name), None)

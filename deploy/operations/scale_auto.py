@@ -17,6 +17,7 @@ import trio
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from deploy.local.access.own_login import enter_own
+from deploy.local.child import now_ms
 from deploy.local.interrupts import until_interrupted
 from deploy.local.own_members import own_views
 from deploy.local.record import RecordError
@@ -106,7 +107,7 @@ class _Keeper:
             if self._scaler is None and all(primaries):
                 self._scaler = Autoscaler(self._policy([each for each in primaries if each is not None]))
             if self._scaler is not None:
-                decision = self._scaler.tick(_now_ms(), self._read(primaries))
+                decision = self._scaler.tick(now_ms(), self._read(primaries))
                 if decision.stays:
                     self._report(decision)
                 else:
@@ -121,7 +122,7 @@ class _Keeper:
                         may_evict=False,
                     )
                     self._busy.clear()  # the cost of scaling must not count as load
-                    self._scaler.acted(_now_ms())
+                    self._scaler.acted(now_ms())
             with trio.move_on_after(pause_ms / 1000):
                 await stop.wait()
         return INTERRUPTED
@@ -180,7 +181,3 @@ class _Keeper:
         if self._options.memory is not None and self._options.memory.unit != MEMORY.unit:
             return view.data_bytes / MEGABYTE
         return 100 * view.fullness
-
-
-def _now_ms() -> int:
-    return round(time.monotonic() * 1000)

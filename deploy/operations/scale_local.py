@@ -34,7 +34,6 @@ from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
 from deploy.following.way_back import check_outside_replicas
 from deploy.local.access.own_login import enter_own
-from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import ca_file
 from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
@@ -113,15 +112,18 @@ async def scale_until(
         record = scalable(directory)
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
         enter_own(directory, record.settings)
-        await refuse_neighbours(record.plan(directory))
+        plan = record.plan(directory)
+        await refuse_neighbours(plan)
         with scaling_alone(directory):
-            there = shape_of((await _see(record.plan(directory))).values(), shards, record.replicas)
+            there = shape_of((await _see(plan)).values(), shards, record.replicas)
             shape = Shape(
                 there.shards if shards is None else shards, there.replicas if replicas is None else replicas
             )
-            found = await forecast(record.plan(directory), record, shape)
-            await _foretell(found, shape, reporter)
+            found = await forecast(plan, record, shape)
+            reporter.note(f"there are {shape} already" if found is None else found.text)
             if found is not None:
+                if found.moves:
+                    await show_moves(reporter, found.nodes, found.moves, found.views)
                 if found.lacks_room and shape.shards < there.shards and not may_evict:
                     raise Failed("the shards stay, because fewer have no room for the data")
                 findings = await check_parameters(found.views, {}, replicas=shape.replicas)
@@ -134,7 +136,7 @@ async def scale_until(
                 for each in later:
                     await _Scaling(directory, each, reporter).run(stop)
                 reporter.note(f"the cluster has {shape}")
-            if (found is None or not dry_run) and not _is_placed_on_purpose(directory, record):
+            if (found is None or not dry_run) and not _is_placed_on_purpose(plan):
                 plan = scalable(directory).plan(directory)
                 await repair_placement(
                     plan.address_of(await answering_port(plan)), reporter, stop, dry_run=dry_run
@@ -151,10 +153,9 @@ async def scale_until(
     return 0
 
 
-def _is_placed_on_purpose(directory: Path, record: ClusterRecord) -> bool:
+def _is_placed_on_purpose(plan: ClusterPlan) -> bool:
     """Whether it was started with zones and with pinned replicas, as a request to the manager can ask."""
-    config = shared_config(directory, record.settings)
-    return bool(record.zones) and not config.flag("cluster-allow-replica-migration")
+    return bool(plan.zones) and not plan.config().flag("cluster-allow-replica-migration")
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,16 +238,6 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
 
 async def _see(plan: ClusterPlan) -> dict[Address, NodeView]:
     return await see(plan.address_of(await answering_port(plan)), needs_slots=False, needs_all=False)
-
-
-async def _foretell(found: Forecast | None, shape: Shape, reporter: InteractiveReporter) -> None:
-    """Shows what will be done."""
-    if found is None:
-        reporter.note(f"there are {shape} already")
-        return
-    reporter.note(found.text)
-    if found.moves:
-        await show_moves(reporter, found.nodes, found.moves, found.views)
 
 
 def _numbers(shape: Shape) -> tuple[int, int]:

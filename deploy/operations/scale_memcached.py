@@ -65,7 +65,8 @@ def _scale(
     directory: Path, count: int | None, ending: Sequence[int], reporter: Reporter, *, dry_run: bool
 ) -> None:
     record = existing_record(directory)
-    ports = record.plan(directory).node_ports
+    plan = record.plan(directory)
+    ports = plan.node_ports
     wanted = len(ports) if count is None else count
     if not 1 <= wanted <= SHARDS_MAX:
         raise Failed(f"--nodes {wanted}: choose 1 to {SHARDS_MAX}")
@@ -77,13 +78,13 @@ def _scale(
     if wanted < len(ports):
         then = _fewer(ports, wanted, ending)
     else:
-        trio.run(check_new_processes, record.plan(directory), wanted - len(ports))
-        then = tuple(sorted([*ports, *ports_for_new_nodes(record.plan(directory), wanted - len(ports))]))
+        trio.run(check_new_processes, plan, wanted - len(ports))
+        then = tuple(sorted([*ports, *ports_for_new_nodes(plan, wanted - len(ports))]))
     changed = sorted({*ports} ^ {*then})
     verb = "start" if wanted > len(ports) else "stop and lose their data"
     reporter.note(f"to {wanted} nodes: {', '.join(f'node-{port}' for port in changed)} {verb}")
     if not dry_run:
-        trio.run(_change, directory, then)
+        trio.run(_change, plan, then)
         reporter.note(f"there are {wanted} nodes")
 
 
@@ -97,14 +98,12 @@ def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int
     return tuple(staying[:count])
 
 
-async def _change(directory: Path, ports: tuple[int, ...]) -> None:
-    before = existing_record(directory).plan(directory)
-    staying = [port for port in before.node_ports if port in ports]
-    if len(ports) < len(before.node_ports):
-        await _announce_nodes(before, staying, ports)
+async def _change(plan: ClusterPlan, ports: tuple[int, ...]) -> None:
+    if len(ports) < plan.node_count:
+        await _announce_nodes(plan, ports, ports)
         await trio.sleep(HEARD_S)
-    await resize(directory, Shape(len(ports), 0), ports)
-    plan = existing_record(directory).plan(directory)
+
+    await resize(plan.directory, Shape(len(ports), 0), ports)
     await _announce_nodes(plan, ports, ports)
 
 

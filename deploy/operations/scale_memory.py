@@ -8,17 +8,15 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from client.call import call
-from client.connection import NoAnswer
+from client.connection import TIMEOUT_MS
 from client.errors import Failed
+from client.inspection.node_view import NodeView, observe_all
 from client.inspection.slot_weights import slot_sizes
 from client.slot_moves import BATCH_SLOTS
-from client.topology import parse_fields
 from deploy.container import PROCESS_BYTES, Container
 from node.slots.reconciler import MOVES_AT_ONCE
 
 if TYPE_CHECKING:
-    from client.inspection.node_view import NodeView
     from deploy.local.plan import ClusterPlan
     from node.slots.shape_planner import PlannedNode
     from node.slots.slot_balance import Move
@@ -31,13 +29,8 @@ async def check_new_processes(plan: ClusterPlan, count: int) -> None:
     if count <= 0:
         return
 
-    infos = []
-    for address in map(plan.address_of, plan.node_ports):
-        try:
-            reply = await call(address, "INFO", "memory")
-        except NoAnswer:  # the others see the same container
-            continue
-        infos.append(parse_fields(reply) if isinstance(reply, bytes) else {})
+    views = await observe_all(map(plan.address_of, plan.node_ports), TIMEOUT_MS)
+    infos = [each.info for each in views.values() if isinstance(each, NodeView)]  # all see one container
     if (container := _container_of(infos)) is not None:
         _require(container, count, 0)
 
