@@ -33,7 +33,6 @@ from chaos.launching import grapevine, launched
 from client.ports import free_ports
 from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import ca_file
-from deploy.local.spawn import child_environment
 
 SHARDS: Final = 3
 MEMORY_BYTES: Final = 8 << 20
@@ -115,7 +114,7 @@ class _Cluster:
 @contextmanager
 def _worker(url: str, queue: str) -> Iterator[None]:
     words = ["-q", "-A", __name__, "worker", "-P", "solo", "-Q", queue, "-n", queue, "-l", "critical"]
-    variables = {**child_environment(), "CELERY_BROKER_URL": url, "CELERY_RESULT_BACKEND": url}
+    variables = {**os.environ, "CELERY_BROKER_URL": url, "CELERY_RESULT_BACKEND": url}
     with subprocess.Popen([sys.executable, "-m", "celery", *words], env=variables) as worker:
         try:
             yield

@@ -29,7 +29,7 @@ from deploy.backups.backup_directory import DirectoryTarget
 from deploy.backups.backup_files import BackupSource, SnapshotFile, files_with, find_source
 from deploy.backups.decoding import marked_as_stored
 from deploy.container import PROCESS_BYTES, find_container
-from deploy.local.spawn import child_environment, grapevine_argv, last_line
+from deploy.local.spawn import grapevine_argv, last_line
 from node.backups.primaries import Primary, close_all, open_all, take_moment
 from node.backups.receiver import receive_all, writing
 from node.config.s3_url import Location
@@ -260,7 +260,7 @@ async def _save(
     words += ["--set", f"encryption-key-file={key_file}"] if key_file else []
     with (scratch / "node.log").open("wb") as log:
         process = await trio.lowlevel.open_process(
-            grapevine_argv(words), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=child_environment()
+            grapevine_argv(words), stdin=subprocess.DEVNULL, stdout=log, stderr=log
         )
     try:
         while True:

@@ -17,7 +17,7 @@ from chaos.lifecycle.operator.steps import DRAWS, PARAMETERS_LEFT_OUT, first_opt
 from client.topology import Address
 from deploy.commands import table
 from deploy.commands.main import build_parser
-from deploy.local.spawn import child_environment, grapevine_argv
+from deploy.local.spawn import grapevine_argv
 from node.config.argument_parser import command_parsers
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from tests.support.peers import SYSTEM, needs
@@ -101,9 +101,7 @@ def operate(*words: object, person: str = "operator") -> str:
     except machine.Unavailable as error:
         pytest.skip(str(error))
     command = ["chaos", "lifecycle", f"--{person}", "--shrink-minutes", "0", *map(str, words)]
-    done = subprocess.run(
-        grapevine_argv(command), env=child_environment(), capture_output=True, text=True, check=False
-    )
+    done = subprocess.run(grapevine_argv(command), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 

@@ -8,14 +8,12 @@ import pytest
 
 from deploy.commands.main import build_parser
 from deploy.commands.table import CHANGING, TALKING
-from deploy.local.spawn import child_environment, grapevine_argv
+from deploy.local.spawn import grapevine_argv
 from node.config.argument_parser import command_parsers
 
 
 def grapevine(*words: str, cwd: Path | None = None) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        grapevine_argv(words), env=child_environment(), cwd=cwd, capture_output=True, text=True, check=False
-    )
+    return subprocess.run(grapevine_argv(words), cwd=cwd, capture_output=True, text=True, check=False)
 
 
 def test_every_command_is_listed_with_a_word_about_it() -> None:
@@ -79,9 +77,7 @@ def test_the_help_of_up_does_not_load_the_launcher() -> None:
 def test_the_command_imports_nothing_a_node_does_not_need() -> None:
     heavy = {"rich", "trio", "deploy.commands", "deploy.local.launcher", "bench.compare"}
     code = f"import sys, deploy.cli; print({heavy} & set(sys.modules))"
-    done = subprocess.run(
-        [sys.executable, "-c", code], env=child_environment(), capture_output=True, text=True, check=True
-    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "set()"
 
 

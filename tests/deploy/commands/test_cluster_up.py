@@ -15,7 +15,7 @@ from chaos.launching import AttachedProcess
 from client.ports import free_ports
 from deploy.local.processes import PROC, ProcessKey, identify, is_alive, send_signal
 from deploy.local.record import ClusterRecord, read_record
-from deploy.local.spawn import child_environment, grapevine_argv
+from deploy.local.spawn import grapevine_argv
 from tests.cluster.local import LocalCluster, grapevine, kill_leftovers, running_cluster
 from tests.support.waiting import wait_until
 
@@ -103,7 +103,6 @@ def foreground(directory: Path, port: int, *words: str) -> AttachedProcess:
         grapevine_argv(["up", "--dir", str(directory), "--port", str(port), "--no-router", *words]),
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        env=child_environment(),
         process_group=0,
     )
 
