@@ -111,7 +111,7 @@ def test_tools_work_at_its_port(port, redis, tmp_path):
     assert last(port, "SELECT 2|DBSIZE") == 0
 
     run(port, "config", "set", "spread-databases", "2")
-    run(port, "restore", "--replace", "--db", "2", "--from", str(tmp_path / "saved"))
+    run(port, "restore", "--yes", "--replace", "--db", "2", "--from", str(tmp_path / "saved"))
     assert last(port, "SELECT 2|MGET a b") == ["1", "2"]
     for line, own, its in zip(PROBES.split("|"), ask(port, PROBES), ask(redis.port, PROBES), strict=True):
         assert own == its or known_reason(

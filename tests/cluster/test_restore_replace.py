@@ -75,7 +75,7 @@ def test_one_database_comes_back_and_the_others_lose_no_write(cluster, tmp_path,
     run(cluster, "backup", "--to", tmp_path / "saved")
     ask(plain, f"SELECT {number}|MSET a bad c bad")
     with writing(cluster, number), writing(cluster, 1 - number) as pushed:
-        run(cluster, "restore", "--replace", "--db", number, "--from", tmp_path / "saved")
+        run(cluster, "restore", "--yes", "--replace", "--db", number, "--from", tmp_path / "saved")
     assert last(plain, f"SELECT {number}|MGET a b c") == ["old", "old", None]
     assert last(plain, f"SELECT {1 - number}|LRANGE log 0 -1") == pushed
     assert_replicas_agree(cluster)
@@ -91,7 +91,7 @@ def test_a_full_cache_takes_its_own_backup(cluster, tmp_path, options):
     run(cluster, "backup", "--to", tmp_path / "saved")
     client.set("later", 1)
     with writing(cluster, 0):
-        run(cluster, "restore", "--replace", *options, "--from", tmp_path / "saved")
+        run(cluster, "restore", "--yes", "--replace", *options, "--from", tmp_path / "saved")
     assert (client.dbsize(), client.get("later")) == (pytest.approx(count, rel=0.05), None)
     assert_replicas_agree(cluster)
 
@@ -104,7 +104,7 @@ def test_a_waiting_worker_gets_a_restored_job(cluster, tmp_path):
     with ThreadPoolExecutor() as pool:
         worker = pool.submit(last, plain, "BRPOP jobs 25")
         wait_until(lambda: any(cluster.node(port).info()["blocked_clients"] for port in cluster.ports))
-        run(cluster, "restore", "--replace", "--from", tmp_path / "saved")
+        run(cluster, "restore", "--yes", "--replace", "--from", tmp_path / "saved")
         assert worker.result() == ["jobs", "a"]
 
 
@@ -150,7 +150,7 @@ def test_a_new_cluster_in_use_gets_the_layout_and_on_request_the_users_and_setti
     ask(plain, "FLUSHALL|ACL DELUSER shop")
     run(cluster, "config", "reset", "spread-databases", "timeout")
     with writing(cluster, 0), writing(cluster, 1):
-        said = run(cluster, "restore", "--replace", "--from", saved)
+        said = run(cluster, "restore", "--yes", "--replace", "--from", saved)
     assert last(plain, "CONFIG GET spread-databases")[1] == "1"
     assert "users are not restored: shop" in said
     assert "settings are not restored: timeout" in said
@@ -168,6 +168,7 @@ def test_logs_are_restored_under_the_clients_names(cluster):
     run(
         cluster,
         "restore",
+        "--yes",
         "--replace",
         "--from",
         *(cluster.directory / f"node-{port}" / "appendonlydir" for port in primaries),
