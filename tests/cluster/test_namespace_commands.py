@@ -20,7 +20,12 @@ CONFIGURED = ("namespace=queue DB 1 EVICT no", "namespace=reports PREFIX report:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    settings = ("router-mode=proxy", f"maxmemory={MEMORY_BYTES}", *CONFIGURED)
+    settings = (
+        "router-mode=proxy",
+        f"maxmemory={MEMORY_BYTES}",
+        "maxmemory-policy=allkeys-s3fifo",
+        *CONFIGURED,
+    )
     with running_cluster(tmp_path_factory.mktemp("cluster"), shards=2, settings=settings) as running:
         running.whole()
         yield running
@@ -155,6 +160,6 @@ def test_a_scale_in_does_not_wait_out_a_full_shard(tmp_path, monkeypatch, capsys
     settings = ("router-mode=proxy", f"maxmemory={MEMORY_BYTES}", "namespace=kept DB 0 EVICT no")
     with running_cluster(tmp_path, shards=2, settings=settings, secured=False) as full:
         fill(full.node(full.router_port), "kept:", 1_400)
-        assert main(["scale", "--shards", "1", "--dir", str(tmp_path)]) == 1
+        assert main(["scale", "--yes", "--shards", "1", "--dir", str(tmp_path)]) == 1
         assert "they are full" in capsys.readouterr().err
         assert full.node(full.router_port).dbsize() == 1_400

@@ -16,10 +16,12 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
+FULL_CACHE = ("maxmemory=24mb", "maxmemory-policy=allkeys-s3fifo")
+
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("replace"), settings=("maxmemory=24mb",)) as made:
+    with running_cluster(tmp_path_factory.mktemp("replace"), settings=FULL_CACHE) as made:
         yield made
 
 

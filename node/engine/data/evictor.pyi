@@ -3,6 +3,7 @@ from typing import Any, Final
 
 from node.engine.data.keyspace import Keyspace
 
+ADVICE: Final[dict[str, bytes]]
 POLICIES: Final[dict[str, tuple[int, bool, int]]]
 
 class Evictor:

@@ -53,6 +53,8 @@ cdef enum Ending:
     AWAITS_DISK
     EXHAUSTED
 
+# What a refusal adds under our default policy. Redis's policies keep Redis's text.
+ADVICE = {"volatile-s3fifo": b" Keys without a TTL are kept: maxmemory-policy allkeys-s3fifo evicts them too."}
 POLICIES = {
     "noeviction": (EVICT_NOTHING, False, HEAT_CLOCK),
     "allkeys-lru": (EVICT_LRU, False, HEAT_TURNOVER),
@@ -179,8 +181,8 @@ cdef class Evictor(WriteGuard):
             self.value_bytes_max = INT64_MAX
         self.guards = self.limit_bytes > 0 or self.has_quotas
         self.refusal = b"OOM command not allowed when used memory > '%b'." % (b"memory-limit" if by_ceiling else b"maxmemory")
-        if self.policy == EVICT_S3FIFO and self.volatile_only:  # Redis's policies keep Redis's text
-            self.refusal += b" Keys without a TTL are kept: maxmemory-policy allkeys-s3fifo evicts them too."
+        if self.policy != EVICT_NOTHING:
+            self.refusal += ADVICE.get(self.policy_name, b"")
         if self.keyspace.compressor is not None:
             self.keyspace.compressor.set_limit(self.limit_bytes, self.evicts)
 

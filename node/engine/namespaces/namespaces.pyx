@@ -13,7 +13,7 @@ from libc.string cimport memcpy
 
 from node.engine.data.backlog cimport backlog_after_step
 from node.engine.data.entries cimport BEFORE_REFUSING, SPILL_LATER
-from node.engine.data.evictor cimport EVICT_NOTHING
+from node.engine.data.evictor cimport EVICT_NOTHING, Evictor
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly, require_open
@@ -31,6 +31,8 @@ from node.engine.requests.registry cimport (
 from node.engine.requests.room cimport overdraws, waits_for_room
 from node.engine.requests.session cimport Session
 from node.engine.structures.reclaim cimport reclaim_waits
+
+from node.engine.data.evictor import ADVICE
 
 cdef enum:
     OVERDRAFT_PARTS = 32  # a write may exceed a quota by this part
@@ -94,14 +96,16 @@ cdef int64_t _replaced_bytes(Session s, Command command, int database, int index
     return <int64_t> s.keyspace.entry_size_bytes(entry)
 
 
-cdef bytes _refuse(Account account, Verdict verdict):
+cdef bytes _refuse(Evictor evictor, Account account, Verdict verdict):
     cdef bytes name = account.name.encode()
     account.events.refusals += 1
     if verdict == TOO_LARGE:
         return b"OOM command not allowed: the value does not fit into the quota of namespace '%b' (%d bytes)." % (name, account.quota_bytes)
+
+    cdef bytes advice = ADVICE.get(evictor.policy_name, b"") if account.evicts else b""
     if verdict == AT_QUOTA:
-        return b"OOM command not allowed: namespace '%b' is at its quota (%d bytes), and cannot evict." % (name, account.quota_bytes)
-    return b"OOM command not allowed: memory is full, and nothing is left to evict for namespace '%b'." % name
+        return b"OOM command not allowed: namespace '%b' is at its quota (%d bytes), and cannot evict.%b" % (name, account.quota_bytes, advice)
+    return b"OOM command not allowed: memory is full, and nothing is left to evict for namespace '%b'.%b" % (name, advice)
 
 
 # The expiry that the namespace gives a key which has this one.
@@ -281,12 +285,12 @@ cdef class Namespaces(Quotas):
             previous = account
             account = account_of_name(self, database, s.argv[index])
             if is_full:
-                return _refuse(<Account> account, NODE_IS_FULL)
+                return _refuse(self.evictor, <Account> account, NODE_IS_FULL)
             if (<Account> account).quota_bytes != INT64_MAX or not (<Account> account).evicts:
                 value_bytes = _given_bytes(s.argv, index, index + 1 if hashes else index + step if index + step <= last else s.argc)
                 grown_bytes = value_bytes + (grown_bytes if account == previous else 0)
                 if value_bytes > (<Account> account).quota_bytes and not _is_arriving(s, command):
-                    return _refuse(<Account> account, TOO_LARGE)
+                    return _refuse(self.evictor, <Account> account, TOO_LARGE)
                 if self._verdict(<Account> account, grown_bytes) != FITS:
                     grown_bytes = max(grown_bytes - _replaced_bytes(s, command, database, index), <int64_t> 0)
                     refusal = self._growth_refusal(s, command, <Account> account, grown_bytes, 0)
@@ -301,7 +305,7 @@ cdef class Namespaces(Quotas):
         cdef Verdict verdict = FITS if _is_arriving(s, command) else self._quota_verdict(account, grown_bytes, may_overdraw)
         if verdict == FITS:
             verdict = self._node_verdict(account, grown_bytes - held_bytes)
-        return None if verdict == FITS else _refuse(account, verdict)
+        return None if verdict == FITS else _refuse(self.evictor, account, verdict)
 
     cdef bytes value_refusal(self, int database, const Key *key, int64_t size_bytes, int64_t grown_bytes, int64_t held_bytes):
         cdef Account account = <Account> account_of(self, database, key)
@@ -310,7 +314,7 @@ cdef class Namespaces(Quotas):
             return None
         s = <Session> self.writer
         if grown_bytes > account.quota_bytes // OVERDRAFT_PARTS and size_bytes > account.quota_bytes and not _is_arriving(s, s.command):
-            return _refuse(account, TOO_LARGE)
+            return _refuse(self.evictor, account, TOO_LARGE)
         if s.id < 0 and s.running_script_or_multi and (<Frame> s.engine.registry.scripts.frame).allow_past_limit:
             return None
         # A transaction was admitted as a whole, by its arguments. Only a result far beyond those is news.
@@ -347,7 +351,7 @@ cdef class Namespaces(Quotas):
             account = <Account> account_of_name(self, s.database, s.argv[keys.first])
             verdict = self._verdict(account, 0)
             if verdict != FITS:
-                return _refuse(account, verdict)
+                return _refuse(self.evictor, account, verdict)
             keys.first += keys.step
         return None
 

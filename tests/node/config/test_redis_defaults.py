@@ -94,3 +94,8 @@ def test_a_full_node_keeps_its_keys_without_a_ttl_and_names_the_other_policy(tmp
         with pytest.raises(redis.OutOfMemoryError, match="maxmemory-policy allkeys-s3fifo"):
             [client.set(f"row:{number}", bytes(10_000)) for number in range(400)]
         assert client.exists("queue", "row:0") == 2
+
+        client.config_set("maxmemory", 0)
+        client.execute_command("NAMESPACE SET rows PREFIX row: MAXMEMORY 3mb")
+        with pytest.raises(redis.OutOfMemoryError, match=r"quota.*maxmemory-policy allkeys-s3fifo"):
+            [client.set(f"row:{number}", bytes(10_000)) for number in range(2_000)]

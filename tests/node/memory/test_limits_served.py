@@ -142,7 +142,9 @@ def test_a_node_gives_way_and_stays_below_its_limit(tmp_path):
         (refused,) = client.lines([encode_command(b"EVAL", b"return #string.rep('x', 6e7)", b"0")])
         assert refused.startswith(b"-")
 
-        client.ask([encode_command(b"CONFIG", b"SET", b"maxmemory", b"1gb")])
+        client.ask(
+            [encode_command(b"CONFIG", b"SET", b"maxmemory", b"1gb", b"maxmemory-policy", b"allkeys-s3fifo")]
+        )
         replies = write(client, b"b", 2000, 100 * MB)
         assert replies[b"+OK"] > 0.9 * replies.total()
         assert int(client.info("memory")["used_memory"]) > 40 * MB
