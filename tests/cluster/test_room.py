@@ -8,6 +8,7 @@ from client.inspection.discovery import discover
 from client.ports import free_ports
 from client.topology import Address
 from console import scaling
+from console.harm import harm_of_action
 from deploy.commands import fit_check
 from deploy.commands.screen import Screen
 from deploy.kubernetes import fit
@@ -89,8 +90,9 @@ async def test_the_console_warns_also_without_a_launcher(cluster, monkeypatch):
     monkeypatch.setattr(scaling, "_home", lambda _: None)
     _, members = await discover(Address("127.0.0.1", cluster.port))
     for shards, warns in (("1", True), ("3", False)):
-        action = await scaling.plan_scale({"shards": shards, "replicas": "0"}, members)
-        assert ("do not fit" in action.text) == warns
+        fields = {"shards": shards, "replicas": "0"}
+        action = await scaling.plan_scale(fields, members)
+        assert ("do not fit" in await harm_of_action("scale", fields, action, members)) == warns
 
 
 async def test_the_autoscaler_keeps_the_shards_that_the_data_needs(cluster, capsys):
