@@ -31,7 +31,7 @@ from gossip.slots import slot_of
 
 PATIENCE_S: Final = 120  # for anything that must happen; only a failing run waits that long
 POLL_S: Final = 0.1
-ASKING_COMMANDS: Final = ("config", "follow", "restart", "restore", "scale", "up")
+ASKING_COMMANDS: Final = ("config", "restart", "restore", "scale", "up")
 ATTEMPTS: Final = 3  # on a busy machine, an unplanned failover can abort a `grapevine` command
 APP: Final = Login("app", "password-of-app")
 SETTINGS: Final = (

@@ -14,6 +14,7 @@ class Finding:
         name: the name for --accept, such as `memory` or `user:app`; '' if it cannot be accepted.
         blocks: the operation would fail or break the application, so it is refused.
         only_switch: of a migration, it blocks only the switch and not the start of the copy.
+        destroys: the change may lose data, so it needs an answer or --yes.
     """
 
     text: str
@@ -22,6 +23,7 @@ class Finding:
     name: str = ""
     blocks: bool = False
     only_switch: bool = False
+    destroys: bool = False
 
     def __str__(self) -> str:
         return f"{self.text}. {self.remedy}" if self.remedy else self.text

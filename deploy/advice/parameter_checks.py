@@ -44,7 +44,8 @@ def check_values(values: Mapping[str, str]) -> list[Finding]:
     """What needs no look at a cluster. `values`: as CONFIG GET shows them."""
     if 0 < (limit_bytes := int(values.get("maxmemory", 0))) < TINY_BYTES:
         unit = f". For megabytes, write {limit_bytes}mb" * bool(limit_bytes % 1024 or limit_bytes <= 16_384)
-        return [Finding(f"maxmemory {limit_bytes} is in bytes, and leaves hardly any room for keys{unit}")]
+        text = f"maxmemory {limit_bytes} is in bytes, and leaves hardly any room for keys{unit}"
+        return [Finding(text, destroys=True)]
     return []
 
 
@@ -67,7 +68,8 @@ def check_data_files(
     return [
         Finding(
             f"{some(names)} may evict keys or refuse writes: {size(max(sizes.values()))} of files exceed"
-            f" maxmemory {size(limit_bytes)}"
+            f" maxmemory {size(limit_bytes)}",
+            destroys=True,
         )
     ]
 
@@ -137,7 +139,7 @@ async def check_parameters(
     if evicting := found.pop(_EVICTS, []):
         share = sum(lost_keys) / sum(each.keys for each in views if each.role == "primary")
         keys = f"{sum(lost_keys):,.0f} keys, {percent(share)} of all"
-        findings.append(Finding(f"{some(sorted(evicting))} will evict about {keys}"))
+        findings.append(Finding(f"{some(sorted(evicting))} will evict about {keys}", destroys=True))
     return findings + [Finding(f"{some(sorted(where))} {text}") for text, where in sorted(found.items())]
 
 

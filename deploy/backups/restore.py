@@ -217,7 +217,7 @@ def _rehearse(
         return []
     numbers = ", ".join(map(str, sorted(order.databases or ())))
     what = f"all keys of database {numbers}" if numbers else f"all {present} keys of the cluster"
-    return [Finding(f"{keys} keys of the backup replace {what}"), *map(Finding, doubts)]
+    return [Finding(f"{keys} keys of the backup replace {what}", destroys=True), *map(Finding, doubts)]
 
 
 async def _ask_primaries(members: Members, order: RestoreOrder, reporter: Reporter) -> list[Primary]:

@@ -83,7 +83,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
             _check(plan, options, screen)
         if options.dry_run:
             return 0
-        if plan is not None and not screen.goes_on_harmlessly():
+        if plan is not None and not screen.goes_on():
             return 1
 
         # Before the change, so that no client meets a refusal in between.

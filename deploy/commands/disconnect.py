@@ -64,7 +64,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     found = Disconnection(trio.run(poll, members), selection)
     screen.note(f"found {found}")
     if found.count and not options.dry_run:
-        if not screen.goes_on_harmlessly():
+        if not screen.goes_on():
             return 1
         # While the operator was thinking, a member may have restarted and given the ids to others.
         found = Disconnection(trio.run(poll, members), selection)

@@ -63,16 +63,13 @@ class PlainScreen:
         """Warns of what a change will do, and then calls `goes_on`."""
         for each in findings:
             self.warn(str(each))
-        return not findings or self.goes_on()
+        return not findings or self.goes_on(destroys=any(each.destroys for each in findings))
 
-    def goes_on(self) -> bool:
-        """After a warning: asks, unless --yes has answered. No answer is a no, also in a script."""
+    def goes_on(self, *, destroys: bool = False) -> bool:
+        """Asks a person, unless --yes has answered. A script goes on only if that destroys no data."""
         self.quiet()
-        return not self.asks or self.confirm("go on")
-
-    def goes_on_harmlessly(self) -> bool:
-        """Before a change that destroys nothing: asks only a person at a terminal."""
-        return not _is_at_terminal() or self.goes_on()
+        needs_answer = self.asks and (destroys or _is_at_terminal())
+        return not needs_answer or self.confirm("go on")
 
     def confirm(self, verb: str) -> bool:
         """Asks whether to do something, such as `delete`. Reports a failure unless the user types yes."""

@@ -241,5 +241,5 @@ def check_outside_replicas(members: Views, shards: int) -> list[Finding]:
                 f"{primary.address} has a replica outside the cluster, which copies only this shard and will"
                 " lack the keys that move. If it is a way back, first run grapevine follow SOURCE --release"
             )
-            findings.append(Finding(text))
+            findings.append(Finding(text, destroys=True))
     return findings

@@ -52,7 +52,7 @@ class InteractiveReporter(Reporter, Protocol):
     def warn(self, text: str) -> None:
         """Shows a warning, apart from the other messages."""
 
-    def goes_on(self) -> bool:
+    def goes_on(self, *, destroys: bool = False) -> bool:
         """After a warning: whether the operator wants to go on. It may block."""
 
     def accepts(self, findings: Sequence[Finding]) -> bool:

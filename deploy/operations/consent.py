@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -19,16 +20,18 @@ async def is_accepted(
     """`InteractiveReporter.accepts` for a command that handles Ctrl-C by `stop`, which then means no.
 
     Args:
-        has_warned: the command has shown a warning of its own, so it asks even without `findings`.
+        has_warned: the command has warned that the data may not fit, so it asks even without `findings`.
     """
     if not findings and not has_warned:
         return True
     for each in findings:
         reporter.warn(str(each))
+
     answers: list[bool] = []
+    goes_on = partial(reporter.goes_on, destroys=has_warned or any(each.destroys for each in findings))
 
     async def ask() -> None:
-        answers.append(await trio.to_thread.run_sync(reporter.goes_on, abandon_on_cancel=True))
+        answers.append(await trio.to_thread.run_sync(goes_on, abandon_on_cancel=True))
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:

@@ -114,7 +114,9 @@ async def check_quotas(
     findings = []
     is_full = any(each.fullness >= 1 - LARGE_SHARE for each in shards)
     if old is not None and not old.evicts and (new is None or new.evicts) and is_full:
-        findings.append(Finding(f"a shard is nearly full, and may then evict the keys of {name}"))
+        findings.append(
+            Finding(f"a shard is nearly full, and may then evict the keys of {name}", destroys=True)
+        )
 
     # The keys that a namespace gives up fall to the one with the next shorter prefix, and under its quota.
     heirs = set()
@@ -175,10 +177,13 @@ async def _check_quota(
 
     excess = sum(each.excess_keys for each in holdings)
     quota = f"the quota of {definition.name} ({definition.maxmemory} on each shard)"
+    amount = f"about {many(excess, 'key')}"
     if missing_shards(members) or not all(each.whole for each in holdings):
         known = f"at least {many(excess, 'key')}" if excess else "any keys"
-        return [Finding(f"not all of its memory could be counted: {known} above {quota} {effect}")]
-    return [Finding(f"about {many(excess, 'key')} above {quota} {effect}")] if excess else []
+        amount = f"not all of its memory could be counted: {known}"
+    elif not excess:
+        return []
+    return [Finding(f"{amount} above {quota} {effect}", destroys=policy != "noeviction")]
 
 
 async def _count(

@@ -149,17 +149,17 @@ async def test_keys_that_cannot_be_counted_are_not_taken_for_none(address):
         (False, False, "", True),
     ],
 )
-async def test_harm_needs_an_answer_or_yes(monkeypatch, capsys, asks, is_terminal, typed, goes_on):
+async def test_a_loss_needs_an_answer_or_yes(monkeypatch, capsys, asks, is_terminal, typed, goes_on):
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
     monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
     monkeypatch.setattr("builtins.input", lambda _prompt: typed)
     screen = Screen()
     screen.asks = asks
     assert screen.accepts([])
-    hurts = [Finding("it hurts")]
+    hurts = [Finding("it hurts", destroys=True)]
     assert screen.accepts(hurts) == await is_accepted(screen, hurts, trio.Event()) == goes_on
     assert capsys.readouterr().err.count("warning: it hurts") == 2
-    assert screen.goes_on_harmlessly() == (goes_on or not is_terminal)
+    assert screen.accepts([Finding("it is slow")]) == (goes_on or not is_terminal)
 
 
 def test_a_lower_limit_is_held_against_the_files_of_a_stopped_node(tmp_path):

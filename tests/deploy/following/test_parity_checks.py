@@ -89,7 +89,7 @@ def test_going_back_replaces_no_data_unasked_or_twice(more, new, follow, monkeyp
     with Peer("--maxmemory", "90mb", "--maxmemory-policy", "allkeys-lru") as old:
         back = (url(old.port), "--back", "--replace", *more)
         with monkeypatch.context() as patch:
-            patch.setattr(Screen, "goes_on", lambda _screen: False)
+            patch.setattr(Screen, "goes_on", lambda _screen, **_: False)
             follow(new, *back, status=1)
         assert ask(old.port, "SET early 1")
         assert follow(new, *back).count("evicts any key") == 1
@@ -125,14 +125,14 @@ def test_a_switch_asks_and_does_not_evict_what_the_source_keeps(new, follow, mon
     with Peer() as old:
         ask(old.port, "DEBUG POPULATE 3000 key 1000")
         follow(new, url(old.port))
-        ask(new, "CONFIG SET maxmemory 2800kb")
+        ask(new, "CONFIG SET maxmemory 2800kb maxmemory-policy allkeys-s3fifo")
         assert "[memory]" in follow(new, url(old.port), "--check", status=1)
         for more in (["--dry-run"], []):
             assert "--accept memory" in follow(new, "--finish", *more, status=1)
         ask(new, "CONFIG SET maxmemory 9mb")
         follow(new, "--finish", "--dry-run")
         with monkeypatch.context() as patch:
-            patch.setattr(Screen, "goes_on", lambda _screen: False)
+            patch.setattr(Screen, "goes_on", lambda _screen, **_: False)
             assert "evicts any key" in follow(new, "--finish", status=1)
         assert ask(old.port, "SET still 1")
         follow(new, "--finish", "--no-way-back")
