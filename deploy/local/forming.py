@@ -7,12 +7,10 @@ from typing import Final
 
 import trio
 
-from client.call import call
-from client.connection import NoAnswer
+from client.call import Refused, call_ok
 from client.errors import Failed
 from client.inspection.cluster_checks import open_bus
 from client.inspection.node_view import POLL_TIMEOUT_MS, NodeView, observe_all
-from client.resp import ErrorReply
 from client.topology import Address
 from deploy.local.access.password import password_file
 from deploy.local.child import now_ms
@@ -203,13 +201,9 @@ class Forming:
         name = f"{' '.join(command.words)} to port {command.port}"
         address = self._plan.address_of(command.port)
         try:
-            reply = await call(address, *command.words, timeout_ms=FORMATION_COMMAND_MS)
-        except NoAnswer as error:
+            await call_ok(address, *command.words, timeout_ms=FORMATION_COMMAND_MS)
+        except Refused as error:
             self._refusals[name] = str(error)
-            return
-
-        if isinstance(reply, ErrorReply):
-            self._refusals[name] = reply.text
         else:
             self._refusals.pop(name, None)
 

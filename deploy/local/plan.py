@@ -317,10 +317,6 @@ class ClusterPlan:
         return (*range(self.router_port, self.router_port + self.routers), *self.own_ports)
 
     @property
-    def router_count(self) -> int:
-        return len(list(self.router_processes()))
-
-    @property
     def carries(self) -> bool:
         """Whether the router is a proxy."""
         return self.values.get("router-mode") == "proxy"

@@ -21,21 +21,10 @@ LOOK_S: Final = 1
 _HINT: Final = re.compile(rf'{HINT_MARK}([^"\n]+)')  # in a structured log, a quote ends the message
 
 
-class HintReader:
-    """Finds the hints that are added to a log."""
-
-    def __init__(self, log: Path) -> None:
-        self._tail = LogTail(log)
-
-    def read(self) -> list[str]:
-        """The hints since the last call."""
-        return _HINT.findall(self._tail.read())
-
-
 async def repeat_hints(log: Path, reporter: Reporter) -> None:
     """Runs until it is cancelled."""
-    reader = HintReader(log)
+    tail = LogTail(log)
     while True:
         await trio.sleep(LOOK_S)
-        for text in reader.read():
+        for text in _HINT.findall(tail.read()):
             reporter.note(f"warning: {text}")

@@ -1,6 +1,5 @@
 """Builds the command line of a Grapevine process, and describes how it exited."""
 
-import os
 import signal
 import sys
 from collections.abc import Sequence
@@ -14,11 +13,6 @@ def grapevine_argv(words: Sequence[str]) -> list[str]:
     never imported.
     """
     return [sys.executable, "-P", str(Path(__file__).resolve().parents[2] / "grapevine.py"), *words]
-
-
-def child_environment() -> dict[str, str]:
-    """Our environment, unchanged: grapevine.py finds our packages without PYTHONPATH."""
-    return dict(os.environ)
 
 
 def last_line(path: Path) -> str:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
-from client.call import call, connect
+from client.call import Refused, call, connect
 from client.connection import Connection, NoAnswer
 from client.errors import Failed
 from client.inspection.member_health import disk_failure
@@ -123,22 +123,17 @@ async def _renew_files(address: Address) -> None:
             raise Failed(f"{address} answers {words[0]} with: {reply.text}")
         return reply
 
-    async def parameter(name: str) -> str:
-        match await ask("CONFIG", "GET", name):
-            case [_, bytes() as value]:
-                return value.decode()
-        raise Failed(f"{address} did not return its parameter {name}")
-
     try:
         async with connect(address) as connection:
             await _until_idle(connection)  # an interrupted attempt may have left one running
-            if await trio.Path(await parameter("dir"), await parameter("dbfilename")).is_file():
+            values = await parameters(address, "dir", "dbfilename", "appendonly")
+            if await trio.Path(values["dir"], values["dbfilename"]).is_file():
                 await ask("SAVE")
-            if await parameter("appendonly") == "yes":
+            if values["appendonly"] == "yes":
                 await ask("BGREWRITEAOF")
                 if (await _until_idle(connection))["aof_last_bgrewrite_status"] != "ok":
                     raise Failed(f"{address} cannot rewrite its AOF: see its log")
-    except (NoAnswer, BadView) as error:
+    except (NoAnswer, BadView, Refused) as error:
         raise _Unanswered(f"{address} did not rewrite its files: {error}") from None
 
 

@@ -119,7 +119,7 @@ class PatternDeletion:
     def __init__(self, glob: bytes, database: int, progress: Progress, kind: bytes = b"") -> None:
         self.samples: list[bytes] = []
         self.deleted = 0
-        self._glob, self._database, self._progress = glob, database, progress
+        self._database, self._progress = database, progress
         self._filter = (glob, b"TYPE", kind) if kind else (glob,)
         # Without `spread-databases`, a router may keep a database whole that the nodes take for spread.
         self._skips_stored_names = not database and not glob.startswith((b"{db", b"\\{db"))

@@ -21,12 +21,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import call
-from client.connection import NoAnswer
+from client.call import Refused, call_ok
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, can_bind, is_free
-from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, repeated_failure
 from client.text import many
 from client.topology import Address
@@ -35,7 +33,6 @@ from deploy.backups.hand_over import hand_over_backups
 from deploy.following.way_back import check_outside_replicas
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.tls_files import ca_file
-from deploy.local.formation import Command
 from deploy.local.interrupts import until_interrupted
 from deploy.local.orders import WantedNodes, reshape, supervised_record
 from deploy.local.own_members import refuse_neighbours
@@ -328,12 +325,12 @@ class _Scaling:
     async def _want(self, *words: str) -> None:
         """Sends CLUSTER SHAPE. Raises Failed if the voters do not accept it."""
         plan = self._plan()
-        await self._send(Command(await answering_port(plan), ("CLUSTER", "SHAPE", *words)), plan)
+        await self._send(plan, await answering_port(plan), "SHAPE", *words)
         if self._refusal:
             raise Failed(f"cannot set the target shape{self._refusal}")
 
     async def _any_moving(self, plan: ClusterPlan) -> bool:
-        return any([await is_moving(address) for address in _places(plan).values()])
+        return any([await is_moving(plan.address_of(port)) for port in plan.node_ports])
 
     async def _change(self, stop: trio.Event) -> None:
         waiting, since = "", trio.current_time()
@@ -412,19 +409,17 @@ class _Scaling:
             await self._retire(step.retire, plan, views)
 
     async def _poll(self, plan: ClusterPlan) -> dict[int, NodeView]:
-        places = _places(plan)
+        places = {port: plan.address_of(port) for port in plan.node_ports}
         seen = await observe_all(places.values())
         return {port: view for port, at in places.items() if isinstance(view := seen[at], NodeView)}
 
-    async def _send(self, command: Command, plan: ClusterPlan) -> None:
-        """Sends a command. A refusal is only recorded: the next poll shows what remains to be done."""
-        address = plan.address_of(command.port)
+    async def _send(self, plan: ClusterPlan, port: int, *words: str) -> None:
+        """Sends a CLUSTER command. A refusal is only recorded: the next poll shows what remains to do."""
         try:
-            reply = await call(address, *command.words, timeout_ms=ORDER_MS)
-        except NoAnswer as error:
+            await call_ok(plan.address_of(port), "CLUSTER", *words, timeout_ms=ORDER_MS)
+            self._refusal = ""
+        except Refused as error:
             self._refusal = f" ({error})"
-            return
-        self._refusal = f" ({address}: {reply.text})" if isinstance(reply, ErrorReply) else ""
 
     async def _retire(self, going: Sequence[int], plan: ClusterPlan, views: dict[int, NodeView]) -> None:
         """Removes nodes from the cluster and stops them.
@@ -449,7 +444,7 @@ class _Scaling:
         listed = plan.listed_addresses(views.values())
         for port in going:
             if member_id := members[port].id if port in members else ids.get(listed[port]):
-                await self._send(Command(asked, ("CLUSTER", "FORGET", member_id)), plan)
+                await self._send(plan, asked, "FORGET", member_id)
             if self._refusal and "Unknown node" not in self._refusal:
                 await trio.sleep(POLL_INTERVAL_S)
                 return  # the next poll retries
@@ -474,10 +469,6 @@ async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
 
 def _has_to_save(view: NodeView) -> bool:
     return bool(view.number("grapevine_rdb_save_due"))
-
-
-def _places(plan: ClusterPlan) -> dict[int, Address]:
-    return {port: plan.address_of(port) for port in plan.node_ports}
 
 
 def _zones(plan: ClusterPlan) -> dict[int, str]:

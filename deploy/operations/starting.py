@@ -232,7 +232,7 @@ class _Start:
             self._follow_users(plan)
             dump.prepare(self._reporter)
             if self._known is not None and dump.data.found.has_lost_members:
-                self._form_anew(self._known)
+                self._form_anew()
                 record = replace(record, formed=False)
             self._write_record(record, plan)
         except BaseException:
@@ -416,14 +416,16 @@ class _Start:
         self._note(*dump.notes, *start_warnings(plan, config, dump.record, loaded_bytes))
         return dump
 
-    def _form_anew(self, known: ClusterRecord) -> None:
+    def _form_anew(self) -> None:
         """The members that are left would wait for the others forever."""
         self._reporter.note(
             "warning: the cluster is formed anew, because members have lost their state files. Users,"
             " passwords and settings are those of the configuration, without the changes by commands"
         )
-        self._known = replace(known, formed=False)
-        set_states_aside(known.plan(self._directory))
+        assert self._known is not None
+        assert self._before is not None
+        self._known = replace(self._known, formed=False)
+        set_states_aside(self._before)
 
     def _note_unusual_ports(self, plan: ClusterPlan) -> None:
         if self._names_only_node_port and plan.kind is ClusterKind.DROP_IN:
@@ -516,7 +518,7 @@ class _Start:
         options = self._options
         plan = cluster.plan
         if not self._running:
-            count = plan.router_count
+            count = len(list(plan.router_processes()))
             router = f" and {count} routers" if count > 1 else " and a router" * count
             self._reporter.progress(f"starting {many(plan.node_count, 'node')}{router}")
 

@@ -5,9 +5,10 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from client.inspection.crossslot import HINT_MARK
-from deploy.local.router_hints import HintReader
+from deploy.local.router_hints import LOOK_S, repeat_hints
 from node.engine.data.database_layout import DatabaseLayout
 from router import redirected_clients
 from router.proxy.crossslot import CrossSlotErrors
@@ -99,13 +100,18 @@ def test_each_database_keeps_its_remedy_until_it_is_whole(caplog):
     assert remedy("2") is None
 
 
-def test_the_launcher_reads_each_new_hint_once(tmp_path):
-    log = tmp_path / "node.log"
-    assert HintReader(log).read() == []
+async def test_the_launcher_reads_each_new_hint_once(tmp_path, nursery, autojump_clock):
+    log, notes = tmp_path / "node.log", []
     log.write_text(f"{HINT_MARK}of an earlier start\n")
-    reader = HintReader(log)
+    for each in (log, tmp_path / "missing.log"):
+        nursery.start_soon(repeat_hints, each, SimpleNamespace(note=notes.append))
+    await trio.sleep(2 * LOOK_S)
+
     with log.open("a") as file:
         print("another line", json.dumps({"message": f"{HINT_MARK}one"}), sep="\n", file=file)
-    assert [reader.read(), reader.read()] == [["one"], []]
+    await trio.sleep(3 * LOOK_S)
+    assert notes == ["warning: one"]
+
     log.write_text(f"{HINT_MARK}after a rotation\n")
-    assert reader.read() == ["after a rotation"]
+    await trio.sleep(2 * LOOK_S)
+    assert notes == ["warning: one", "warning: after a rotation"]
