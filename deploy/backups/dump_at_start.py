@@ -195,16 +195,16 @@ class DumpAtStart(Companion):
         return self._wants_path
 
     def _must_wait(self, before: DumpRecord, redis_path: str, redis: Config | None) -> bool:
-        """Whether a Redis still owns its path. A dump that is there, or is ordered there, does not wait."""
-        is_new = self._origin is Stage.CREATING
-        if self._options.keeps_dump_path or (before.keeps_path and not is_new):
+        """Whether another may own Redis's path. A dump that is there, or is ordered there, does not wait."""
+        if self._options.keeps_dump_path or (before.keeps_path and self._origin is not Stage.CREATING):
             return False
-        if redis is not None and (is_new or not self._had_dump):
-            return find_neighbours(redis_path, redis).has_owner or is_still_served(redis_path, redis)
+        if redis is None:
+            return self._had_dump
 
-        # A Redis that we have run beside may only be restarting, unless we have taken its port.
-        ports = {redis.integer("port"), redis.integer("tls-port")} if redis else set()
-        return self._had_dump and self._plan.router_port not in ports
+        # At another port, we are a trial: Redis may start again, and so may a second drop-in.
+        if self._plan.router_port not in (redis.integer("port"), redis.integer("tls-port")):
+            return True
+        return find_neighbours(redis_path, redis).may_have_owner or is_still_served(redis_path, redis)
 
     # ---- before the processes start ----------------------------------------------------------------------
 

@@ -106,6 +106,10 @@ class Neighbours:
     has_owner: bool = False
     warnings: tuple[str, ...] = ()
 
+    @property
+    def may_have_owner(self) -> bool:
+        return self.has_owner or bool(self.warnings)
+
 
 def find_neighbours(redis_path: str, redis: Config | None) -> Neighbours:
     """`redis`: the replaced server's configuration, if known."""

@@ -621,8 +621,22 @@ def test_a_dump_of_redis_that_we_cannot_keep_current_demands_a_choice(new, monke
 async def test_a_server_at_the_port_of_redis_keeps_its_file(new, nursery, settings, keeps_path):
     _, address = await start_node(nursery, new.home, f"dir={new.home}", *settings)
     new.port = address.port
-    await trio.to_thread.run_sync(new.start, Stage.CREATING, free_port())
+    await trio.to_thread.run_sync(new.start, Stage.CREATING)
     assert (new.record.keeps_path, read_history(new.directory).keeps_path) == (keeps_path, True)
+
+
+@pytest.mark.parametrize("wish", [None, True])
+def test_a_trial_at_another_port_leaves_the_path_to_a_redis_that_may_return(new, wish):
+    new.put(new.dump, rdb("move"))
+    start = new.start(Stage.CREATING, new.port + 1, keeps_dump_path=wish)
+    assert (new.record.keeps_path, start.data.choice.load.path) == (bool(wish), new.dump)
+
+
+@pytest.mark.parametrize("wish", [None, True])
+def test_a_neighbour_that_does_not_tell_its_file_counts_as_its_owner(new, monkeypatch, wish):
+    monkeypatch.setattr("deploy.backups.dump_place._servers_in", lambda _: [(12, 0)])
+    new.start(Stage.CREATING, keeps_dump_path=wish)
+    assert new.record.keeps_path == bool(wish)
 
 
 def test_a_dump_that_is_at_the_path_does_not_share_it_with_a_redis(drop_in, monkeypatch):
