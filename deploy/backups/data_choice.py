@@ -90,6 +90,7 @@ class Found:
         first_restore, restored, dumped, passed, replaces: see DataHistory.
         has_log: `appendonly` is on.
         saves_only_for_dump: the nodes have neither `save` rules nor a log.
+        is_dump_due: the last start has not written its dump, so there may never have been one in that place.
         is_dump_final: the dump was written after the nodes had ended.
         has_other_members: nodes elsewhere may be serving the data.
         has_lost_members: the cluster must be formed anew, and its new nodes cannot serve the old ones' files.
@@ -111,6 +112,7 @@ class Found:
     replaces: tuple[str, ...] = ()
     has_log: bool = False
     saves_only_for_dump: bool = False
+    is_dump_due: bool = False
     is_dump_final: bool = False
     has_other_members: bool = False
     has_lost_members: bool = False
@@ -266,7 +268,7 @@ def _unasked(found: Found) -> Choice | Refusal:
 
 def _is_emptied(found: Found) -> bool:
     """Without rules or a log, the nodes' files are as old as the dump. They must not outlive it."""
-    is_removed = found.dump is None and bool(found.own)
+    is_removed = found.dump is None and bool(found.own) and not found.is_dump_due
     is_twin = bool(_newest(found)) and not _has_gone_on(found, found.dumped)
     return found.saves_only_for_dump and is_removed and is_twin
 
@@ -436,7 +438,8 @@ def _gaps(found: Found) -> Iterator[str]:
 
     if found.has_log and not all(each.is_log for each in newest.values()):
         yield "warning: appendonly is on, but the nodes have no log, so they load their last snapshot"
-    if _kind_of(found) in (_Dump.ABSENT, _Dump.ORIGINAL) and found.own and newest:
+    is_removed = _kind_of(found) in (_Dump.ABSENT, _Dump.ORIGINAL) and found.own and not found.is_dump_due
+    if is_removed and newest:
         yield "warning: the dump was removed, but the nodes still have the data: FLUSHALL deletes it"
 
 

@@ -146,6 +146,7 @@ def for_stopped_drop_in(
         passed=dump.digest if dump and is_passed else history.passed,
         replaces=history.replaces or _replaced_before_history(before, of_redis),
         has_log=survey.config.flag("appendonly"),
+        is_dump_due=before.is_outdated,
         saves_only_for_dump=not (saves_data(survey.config.shown()) or before.is_disputed),
         is_dump_final=bool(before.stopped_files) and before.stopped_files == before.node_files,
         has_other_members=has_outside_members(last_plan, only_nodes=True),

@@ -324,6 +324,19 @@ def test_without_rules_the_data_ends_with_the_dump(drop_in, settings, offset, is
     assert drop_in.days() == dict.fromkeys(FORMER_FILES if is_empty else NODE_FILES, "monday")
 
 
+@pytest.mark.parametrize("move", ["option", "dir"])
+def test_a_start_that_moves_the_dump_and_fails_has_not_removed_it(drop_in, move):
+    drop_in.settings = ("save=",)
+    (other := drop_in.home / "other").mkdir()
+    lines = [f"port {drop_in.port}", f"dir {other}"]
+    options = {"keeps_dump_path": False} if move == "option" else {"lines": lines}
+
+    for _ in range(3):  # none gets as far as its first dump
+        assert drop_in.loads(**options) == ""
+        assert drop_in.days() == dict.fromkeys([NAME, *NODE_FILES], "monday")
+        assert "was removed" not in drop_in.said
+
+
 def test_the_same_restore_is_done_once(drop_in):
     drop_in.put(backup := drop_in.home / "backup.rdb", rdb("backup"))
     start = drop_in.start(restore=(backup,))
