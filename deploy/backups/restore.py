@@ -10,7 +10,6 @@ wait       until the replicas and the files have the data
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -25,7 +24,7 @@ from client.inspection.node_view import NodeView
 from client.resp import as_bytes, encode_command
 from client.text import many
 from client.topology import Address
-from deploy.backups.announcing import announce_restore
+from deploy.backups.announcing import Announcement, announcing
 from deploy.backups.backup import Members, find_primaries
 from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum
@@ -254,18 +253,18 @@ async def _fill_copies(
     members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, *, explains: bool = False
 ) -> None:
     """Fills the primaries, and waits for the replicas and the files. `explains`: see `_replace`."""
-    with ExitStack() as replicas:
-        filled = await (_replace if explains else _fill)(members, source, reporter, order, replicas)
+    async with announcing() as news:
+        filled = await (_replace if explains else _fill)(members, source, reporter, order, news)
         await _until_whole(members, filled, source, reporter)
 
 
 async def _replace(
-    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, replicas: ExitStack
+    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, news: Announcement
 ) -> list[_Filled]:
     """Like `_fill`, but a failure says what has become of the old keys."""
     await _ask_primaries(members, order, reporter)  # the rehearsal may have taken long
     try:
-        return await _fill(members, source, reporter, order, replicas)
+        return await _fill(members, source, reporter, order, news)
     except PartlyRestored:
         raise
     except (Failed, KeyboardInterrupt) as error:
@@ -276,15 +275,14 @@ async def _replace(
 
 
 async def _fill(
-    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, replicas: ExitStack
+    members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, news: Announcement
 ) -> list[_Filled]:
-    """`replicas`: until it closes, a replica without the restored data answers LOADING."""
+    """`news`: until it ends, a replica without the restored data answers LOADING."""
     primaries = await _open(members, reporter, order.words())
     had_keys = [bool(each.facts.get("keys")) and not order.needs_empty_cluster for each in primaries]
-    routers = ExitStack()
     try:
         _check_databases(primaries, source, order)
-        await announce_restore(primaries[0].address, replicas=replicas, routers=routers)
+        await news.begin(primaries[0].address)
         strays = await _load(primaries, source, reporter)
         _check_counts(primaries, source)
         await _adopt_databases(primaries, reporter)
@@ -294,7 +292,7 @@ async def _fill(
         advice = ". The cluster is empty again: retry the restore" if order.needs_empty_cluster else ""
         raise Failed(f"{error}{advice}") from None
     finally:
-        routers.close()
+        news.end_at_routers()
         close_all(primaries)
     _warn(primaries, source, strays, reporter)
     _summarize(primaries, source, reporter)

@@ -134,8 +134,8 @@ async def shards(nursery, tmp_path, monkeypatch):
             assert not any(each.connection.usable for each in opened)
 
     run.received = ([], [])
-    for name in ("announce_restore", "_until_whole"):  # they have neither replicas nor files
-        monkeypatch.setattr(module, name, AsyncMock())
+    monkeypatch.setattr(module.Announcement, "begin", AsyncMock())  # they have neither replicas nor files
+    monkeypatch.setattr(module, "_until_whole", AsyncMock())
     (tmp_path / "part").write_bytes(b"data")
     for name, value in (("RETRY_INTERVAL_S", 0), ("POLL_INTERVAL_S", 0)):
         monkeypatch.setattr(module, name, value)
