@@ -123,6 +123,9 @@ def test_an_upgrade_without_room_stops_before_it_changes_anything(server, tmp_pa
     NEW.install(tmp_path / "installed")
     pids = server.field("process_id")
 
+    dump = server.home / "for-redis/dump.rdb"
+    leave(server, 4)
+    server.wait(lambda: not dump.exists(), "the dump to give way")  # its room would do for the restart
     ballast = leave(server, 4)
     assert "has 4.0 MB of space. Nothing was restarted" in said(server, "restart", status=1)
     assert server.field("process_id") == pids
