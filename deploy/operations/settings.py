@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -31,6 +32,7 @@ from node.config.redis_conf import BY_ANY_NAME
 from node.databases import SETTING
 from node.slots.shape_planner import some
 from node.version import GRAPEVINE_VERSION, is_at_least
+from router.conf_record import read_conf_record
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
@@ -88,8 +90,7 @@ def change_settings(
     versions = {each.version for each in members.values() if isinstance(each, NodeView)}
     is_newer = any(is_at_least(each, _NEXT_VERSION) for each in versions)
     values = _stored(pairs, names, is_newer=is_newer and not dry_run)
-    views = [each for each in members.values() if isinstance(each, NodeView)]
-    drop_in = next((each for each in views if REDIS_CONF in each.info), None)
+    drop_in = trio.run(directory_with_conf, members)
     unchecked = trio.run(_check, members, values) if dry_run or drop_in else []
     if dry_run and unchecked:
         reporter.warn(f"{some(unchecked)} cannot check a change beforehand, and may refuse it")
@@ -102,7 +103,7 @@ def change_settings(
         reporter.note(f"would {verb} {', '.join(names)}: no member that answers refuses that")
         return 0
 
-    is_written = drop_in is not None and trio.run(_write_to_file, drop_in, values)
+    is_written = drop_in is not None and trio.run(write_to_conf, drop_in, values)
     try:
         if pairs:
             notes = [f"the cluster has set {', '.join(names)}", *trio.run(set_in_cluster, members, pairs)]
@@ -121,15 +122,30 @@ def change_settings(
     return 0
 
 
-async def _write_to_file(router: NodeView, values: Mapping[str, str | None]) -> bool:
+async def directory_with_conf(members: Views) -> Path | None:
+    """That of a drop-in that follows a redis.conf, or may do so for all we can see. Raises Failed."""
+    views = [each for each in members.values() if isinstance(each, NodeView) and each.cluster]
+    if router := next((each for each in views if REDIS_CONF in each.info), None):
+        return Path((await values_at(router, "dir"))["dir"]).parent
+    if not views or any(each.role == "router" for each in views):
+        return None
+
+    values = await values_at(views[0], "dir", "router-hide-cluster")  # only a router tells of the file
+    if values.get("router-hide-cluster") != "yes":
+        return None
+    own = Path(values["dir"])
+    is_visible = await trio.to_thread.run_sync(os.path.isdir, own)
+    return None if is_visible and read_conf_record(own.parent) is None else own.parent
+
+
+async def write_to_conf(directory: Path, values: Mapping[str, str | None]) -> bool:
     """Has the launcher write a change into its redis.conf. One of 0.12 need not. Raises Failed."""
-    directory = Path((await values_at(router, "dir"))["dir"]).parent
     changes = [name if value is None else f"{name}={value}" for name, value in values.items()]
     try:
         return await order(directory, "write", *changes)
     except Failed as error:
         raise Failed(
-            f"cannot write the change to {router.info[REDIS_CONF]}, so nothing has changed: {error}. CONFIG"
+            f"cannot write the change to the drop-in's redis.conf, so nothing has changed: {error}. CONFIG"
             " SET at the drop-in's port changes it until the next start"
         ) from None
 

@@ -215,6 +215,15 @@ def test_config_set_lasts_in_the_file_or_is_refused(server):
         assert server.ask(f"CONFIG GET {name}") == f"['{name}', '{value}']"
 
 
+def test_config_set_writes_its_line_while_no_router_answers(server):
+    server.up(options=("--no-restart",))
+    send_signal(router := server.processes()[f"router-{server.port}"], signal.SIGKILL)
+    wait_until(lambda: not is_alive(router))
+
+    server.run("config", "set", "hz=30")
+    assert "hz 30" in server.conf.read_text()
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("saves", [False, True])
 def test_a_log_that_a_command_has_turned_off_counts_again_unless_a_snapshot_is_newer(server, saves):
