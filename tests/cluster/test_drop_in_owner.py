@@ -224,6 +224,17 @@ def test_config_set_writes_its_line_while_no_router_answers(server):
     assert "hz 30" in server.conf.read_text()
 
 
+def test_a_changed_user_of_processes_conf_returns_to_its_line(server):
+    server.home.mkdir()
+    (server.home / "processes.conf").write_text("user ops on >old ~* +@all\n")
+    server.up(options=("--replicas", "0"))
+    assert server.ask("ACL SETUSER ops resetpass >new") == "OK"
+
+    server.restart()
+    assert server.ask("AUTH ops old") == "OK"
+    assert "WRONGPASS" in server.ask("AUTH ops new")
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("saves", [False, True])
 def test_a_log_that_a_command_has_turned_off_counts_again_unless_a_snapshot_is_newer(server, saves):

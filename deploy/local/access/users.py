@@ -57,8 +57,11 @@ def configured_lines(plan: ClusterPlan) -> tuple[Sequence[str], str]:
 
 def configured_users(plan: ClusterPlan) -> dict[str, str]:
     """What `users_at` finds before any command. Raises Failed, ConfigError or OSError."""
+    config = config_of_members(plan)
     lines, aclfile = configured_lines(plan)
-    return users_in(config_of_members(plan), lines, aclfile or "the configuration")
+    if not aclfile:  # processes.conf may define further users
+        lines = [f"user {line}" for line in config.user_lines]
+    return users_in(config, lines, aclfile or "the configuration")
 
 
 def default_in(aclfile: str) -> str | None:
