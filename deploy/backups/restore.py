@@ -30,7 +30,7 @@ from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum
 from deploy.backups.log_source import PartlyRestored, open_source
 from deploy.backups.rehearsal import rehearse
-from deploy.backups.users_and_settings import apply_state, missing_state, name_left_out
+from deploy.backups.users_and_settings import apply_state, check_users_last, missing_state, name_left_out
 from deploy.backups.verify import read_source
 from deploy.local.report import LEFT_OUT_MARK
 from node.backups.cluster_state import ClusterState
@@ -136,6 +136,7 @@ def restore(
     try:
         with open_source(paths, until_s, reporter, key_file) as source:
             wanted, left_out = wish.divide(trio.run(missing_state, address, source))
+            trio.run(check_users_last, address, wanted.users)
             findings = _examine(members, source, wish, reporter)
             if wish.dry_run:
                 _describe(findings, wanted, reporter)

@@ -16,6 +16,7 @@ from client.resp import as_bytes
 from client.settings import as_dict, set_in_cluster
 from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.decoding import read_aux
+from deploy.operations.settings import directory_with_conf, write_to_conf
 from node.acl.foreign_rules import parse_acl_list
 from node.backups.cluster_state import ClusterState, without_passwords
 
@@ -74,6 +75,16 @@ def name_left_out(state: ClusterState, source: BackupSource, reporter: Reporter)
         )
 
 
+async def check_users_last(address: Address, users: Mapping[str, str]) -> None:
+    """Raises Failed at a drop-in with a redis.conf, whose next start would drop these users."""
+    if users and await directory_with_conf(await members_at(address)):
+        lines = "".join(f"\nuser {name} {rules}" for name, rules in sorted(users.items()))
+        raise Failed(
+            "this drop-in takes its users from its redis.conf or aclfile, so nothing was changed. Leave"
+            f" --with-users out, put these lines there, and run grapevine restart --config FILE:{lines}"
+        )
+
+
 async def apply_state(address: Address, state: ClusterState, reporter: Reporter) -> None:
     """Other users and settings stay. Raises Failed with those that were refused, after applying the rest."""
     problems = await _apply_users(address, state.users, reporter)
@@ -111,6 +122,8 @@ async def _apply_settings(address: Address, settings: Mapping[str, str], reporte
     if not harmless:
         return problems
     try:
+        if directory := await directory_with_conf(members):
+            await write_to_conf(directory, harmless)
         notes = await set_in_cluster(members, list(harmless.items()))
     except Failed as error:
         return [*problems, f"the settings {', '.join(harmless)} ({error})"]
