@@ -3,6 +3,7 @@
 Such members make a key at their first start. A meeting of two of them is encrypted with their password
 instead, and carries the keys. Whoever adopts the other's cluster id adopts its keys in the same step.
 So the bus admits those who could use the data, and a password that is set later keeps out all others.
+Part of the trio shell.
 """
 
 import hashlib

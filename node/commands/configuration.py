@@ -66,16 +66,17 @@ def change(session: Session, args: list[bytes]) -> Reply:
 def _guard_members_password(session: Session, pairs: list[tuple[str, str]]) -> None:
     """Members send their password to each announced address. Only that of `default` is for clients, too."""
     process = process_of(session)
-    config, users = process.config, process.users
-    is_known = users.members_user == DEFAULT and (
-        session.user.name == as_bytes(DEFAULT) or not users.contains_password
-    )
-    if is_known or not config.is_member:
+    moved = [
+        name
+        for name, value in pairs
+        if name.lower() in _ANNOUNCED_ADDRESS and value != process.config.show(name.lower())
+    ]
+    if not moved or not process.config.is_member:
         return
 
-    for name, value in pairs:
-        if name.lower() in _ANNOUNCED_ADDRESS and value != config.show(name.lower()):
-            raise SetError(name, "it decides who gets the members' password: set it at the start")
+    is_default = session.user.name == as_bytes(DEFAULT)
+    if process.users.members_user != DEFAULT or (process.users.contains_password and not is_default):
+        raise SetError(moved[0], "it decides who gets the members' password: set it at the start")
 
 
 def pairs_of(words: Sequence[bytes]) -> list[tuple[str, str]]:

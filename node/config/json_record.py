@@ -6,13 +6,10 @@ import json
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import Any, TypeVar
 
 from client.errors import Failed
 from node.config.config_file import replace_file
-
-if TYPE_CHECKING:
-    from _typeshed import DataclassInstance
 
 Record = TypeVar("Record")
 
@@ -33,7 +30,7 @@ def read_json_record(path: Path, make: Callable[..., Record], number: int, remed
 
 
 def write_json_record(
-    path: Path, record: DataclassInstance, number: int, write: Callable[[Path, bytes], None] = replace_file
+    path: Path, record: Any, number: int, write: Callable[[Path, bytes], None] = replace_file
 ) -> None:
     """Writes nothing if it is unchanged, so that a full disk does no harm. Raises OSError."""
     content = json.dumps({"format": number, **asdict(record)}, indent=1, sort_keys=True).encode()

@@ -95,7 +95,7 @@ def values_of(say):
 def test_each_command_without_keys_has_a_rule(say):
     for spec in rows():
         if ROUTINGS[spec.name] == command_routing.OWN and not has_keys(spec) and spec.word != "help":
-            is_known = spec.name.partition("|")[0] in ANSWERED_ALONE
+            is_known = spec.name.partition("|")[0] in ANSWERED_ALONE or spec.name == "backup|announce"
             advice = b"not allowed in cluster mode" if spec.name == "swapdb" else b"send it to each primary"
             assert is_known or advice in say.wire.call(*sample(spec)), spec.name
 

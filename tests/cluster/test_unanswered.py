@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 
+from chaos.launching import AttachedProcess
 from client.ports import free_port
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.local import grapevine, launched, running_cluster
@@ -27,7 +28,7 @@ def test_no_key_is_evicted_until_the_script_says_yes(tmp_path):
             "namespace set a --prefix key: --maxmemory 1mb",
         ):
             argv = grapevine_argv([*line.split(), *target])
-            with subprocess.Popen(argv, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as script:
+            with AttachedProcess(argv, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as script:
                 assert script.wait(60) == 1, line  # its input stays open
                 assert "add --yes" in script.stderr.read(), line
             assert proxy.dbsize() == KEYS, line

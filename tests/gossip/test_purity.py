@@ -15,6 +15,7 @@ SHELLS = (
     "transport",
     "tcp_exchanges",
     "seed_search",
+    "handover",
     "tunnels",
     "duplicate_check",
     "kernel",
