@@ -14,11 +14,11 @@ import trio
 
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views, observe_all
-from client.topology import Address
+from client.topology import Address, is_loopback
 from client.units import percent
 from deploy.local.own_ports import router_count
 from deploy.local.plan import ROUTERS_MAX
-from deploy.local.ports import cluster_directory, is_here
+from deploy.local.ports import cluster_directory
 from deploy.local.record import ClusterRecord, RecordError, read_record
 from deploy.machines.member_config import CONTAINERS_MACHINE, INSTALLED
 from node.slots.shape_planner import some
@@ -96,7 +96,7 @@ def _how_to_add(busy: NodeView, routers: Sequence[NodeView]) -> str:
         return "move to machines with grapevine setup --routers 2, because containers cannot share a port"
 
     count = sum(each.address.host == busy.address.host for each in routers)
-    directory = cluster_directory(busy.pid) if is_here(busy.address) else ""
+    directory = cluster_directory(busy.pid) if is_loopback(busy.address.host) else ""
     if record := _record_in(directory):
         if record.routers > 1:
             return f"start a new cache with grapevine up --engine memcached --threads {record.routers + 1}"

@@ -43,14 +43,10 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
 
 def audit(address: Address, count: int, screen: Screen, *, as_json: bool) -> int:
     """Shows up to `count` requests, the newest first. Returns 1 if no member tells its entries."""
-    try:
-        members = trio.run(members_at, address)
-        lines, failures = trio.run(collect, members)
-        if len(failures) == len(members):
-            raise Failed(f"cannot read the audit log: {failures[0]}")
-    except Failed as error:
-        screen.failed(str(error))
-        return 1
+    members = trio.run(members_at, address)
+    lines, failures = trio.run(collect, members)
+    if len(failures) == len(members):
+        raise Failed(f"cannot read the audit log: {failures[0]}")
     entries = merged(lines)[:count]
     if as_json:
         print(json.dumps({"entries": entries, "failures": failures}, indent=1))

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.errors import Failed
 from client.topology import Address
 from client.units import size
 from deploy.access_options import add_access
@@ -64,11 +63,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
 
 def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
     """Lists the backups on the nodes. Returns 1 if no member answers at `address`."""
-    try:
-        inventory = trio.run(find_kept, address)
-    except Failed as error:
-        screen.failed(str(error))
-        return 1
+    inventory = trio.run(find_kept, address)
     found = inventory.backups
     for reason in sorted((*inventory.silent, *inventory.refusing)):
         screen.warn(f"not asked for its backups: {reason}")
@@ -113,11 +108,7 @@ def listing(address: Address, screen: Screen, *, as_json: bool) -> int:
 
 def stored_listing(url: S3Url, screen: Screen, key_file: str, *, as_json: bool) -> int:
     """Shows the backups at a prefix and directly below it. This needs no cluster."""
-    try:
-        found = find_stored(url, key_file)
-    except Failed as error:
-        screen.failed(str(error))
-        return 1
+    found = find_stored(url, key_file)
     entries = [
         {
             "name": str(each.url),

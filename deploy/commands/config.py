@@ -75,16 +75,12 @@ def config(
         action: `set`, `get` or `reset`.
         words: names and values for `set`, names for `reset`, names or patterns for `get`.
     """
-    try:
-        pairs = _pairs(words, screen) if action == "set" else []
-        members = trio.run(cluster_members, address)
-        if action == "get":
-            _show(members, words, screen, as_json=as_json)
-            return 0
-        return change_settings(members, pairs, () if pairs else words, screen, dry_run=dry_run)
-    except Failed as error:
-        screen.failed(str(error))
-        return 1
+    pairs = _pairs(words, screen) if action == "set" else []
+    members = trio.run(cluster_members, address)
+    if action == "get":
+        _show(members, words, screen, as_json=as_json)
+        return 0
+    return change_settings(members, pairs, () if pairs else words, screen, dry_run=dry_run)
 
 
 def _pairs(words: Sequence[str], screen: Screen) -> list[tuple[str, str]]:

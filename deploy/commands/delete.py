@@ -58,11 +58,7 @@ def delete(
     Args:
         database: None for the one in which a connection to `address` starts.
     """
-    try:
-        database = trio.run(first_database, address) if database is None else database
-    except Failed as error:
-        screen.failed(str(error))
-        return 1
+    database = trio.run(first_database, address) if database is None else database
     deletion = PatternDeletion(glob_of(os.fsencode(pattern)), database, screen.progress)
     status = 0
     try:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.errors import Failed
 from client.inspection.discovery import members_at
 from client.text import many, unescape
 from deploy.access_options import add_access
@@ -55,11 +54,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     )
     if not any(selection):
         raise BadOptions("name the clients with --client-user, --client-address or --client-name", 2)
-    try:
-        members = trio.run(members_at, any_member(options))
-    except Failed as error:
-        screen.failed(str(error))
-        return 1
+    members = trio.run(members_at, any_member(options))
 
     found = Disconnection(trio.run(poll, members), selection)
     screen.note(f"found {found}")

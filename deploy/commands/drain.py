@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.errors import Failed
 from client.slot_moves import Interrupted
 from deploy.access_options import add_access
 from deploy.commands.target import any_member
@@ -35,6 +34,3 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     except Interrupted:
         screen.note("interrupted: the machine may still have primaries. Run the same command to resume")
         return 130
-    except Failed as error:
-        screen.failed(str(error))
-        return 1

@@ -16,7 +16,7 @@ import trio
 from client.errors import Failed
 from client.login import MEMBER_USER, Login, present_login
 from client.tls import is_for_members, present_tls, trusting
-from client.topology import Address, BadView, parse_address
+from client.topology import Address, parse_address
 from deploy.access_options import Url, add_access, password_file, url
 from deploy.commands.backup_options import add_skip_types
 from deploy.commands.target import access_directory, named_member, target_of
@@ -143,16 +143,12 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     address = named_member(options, only_looks=action in ("show", "check"))
     directory = access_directory(options)
     ours = Side((address,), present_login(), present_tls(), _ca_of(options, directory))
-    try:
-        other, bridge = (
-            partial(_other_side, options),
-            _bridge(options.through, ours, directory),
-        )
-        command = FollowAction(action, ours, other, bridge, _follow_options(options), screen)
-        return trio.run(until_interrupted, command.run)
-    except (Failed, BadView) as error:
-        screen.failed(str(error))
-        return 1
+    other, bridge = (
+        partial(_other_side, options),
+        _bridge(options.through, ours, directory),
+    )
+    command = FollowAction(action, ours, other, bridge, _follow_options(options), screen)
+    return trio.run(until_interrupted, command.run)
 
 
 def _follow_options(options: argparse.Namespace) -> FollowOptions:

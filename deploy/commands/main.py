@@ -87,9 +87,9 @@ def _run(words: Sequence[str]) -> int:
 
 
 def _on_screen(options: argparse.Namespace) -> int:
-    """Runs the command, and always clears the progress line afterwards."""
+    """Runs the command, shows its failure as one line, and always clears the progress line afterwards."""
     # --help and --version do without these.
-    from deploy.commands.plain_screen import PlainScreen  # noqa: PLC0415
+    from deploy.commands.plain_screen import FAILURES, PlainScreen  # noqa: PLC0415
     from deploy.commands.suggestions import with_target  # noqa: PLC0415
 
     if options.command == "up" and not os.isatty(1):
@@ -110,6 +110,11 @@ def _on_screen(options: argparse.Namespace) -> int:
     except BadOptions as error:
         print(f"grapevine {options.command}: {screen.with_target(str(error))}", file=sys.stderr)
         return error.status
+    except BrokenPipeError:
+        raise
+    except FAILURES as error:
+        screen.failed(str(error))
+        return 1
     finally:
         screen.quiet()
 

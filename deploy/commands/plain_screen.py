@@ -7,14 +7,22 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, TextIO
 
+from client.connection import NoAnswer
+from client.errors import Failed
 from client.inspection.cluster_view import Row
 from client.inspection.finding import Finding
+from client.topology import BadView
 from deploy.commands.common_options import DIRECTORY
 from deploy.local.access.client_options import ClientOptions
+from gossip.shape import ShapeError
+from node.config.config import ConfigError
 
 # Without a terminal, progress is printed at most this often. An unchanged line is repeated less often.
 PLAIN_PROGRESS_S: Final = 1.0
 PLAIN_REPEAT_S: Final = 15.0
+
+FAILURES: Final = (Failed, NoAnswer, BadView, ConfigError, ShapeError, OSError)
+"""The errors whose text is meant for the user."""
 
 
 class PlainScreen:

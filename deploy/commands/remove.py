@@ -8,14 +8,11 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.connection import NoAnswer
-from client.errors import Failed
 from client.slot_moves import Interrupted
 from deploy.access_options import add_access
 from deploy.commands.target import any_member
 from deploy.local.interrupts import until_interrupted
 from deploy.machines.removal import remove
-from gossip.shape import ShapeError
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
@@ -48,6 +45,3 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     except Interrupted:
         screen.note("interrupted: the cluster is consistent. Run the same command to resume")
         return 130
-    except (Failed, ShapeError, NoAnswer) as error:
-        screen.failed(str(error))
-        return 1

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import argparse
 import shlex
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+import trio
 
 from client.topology import Address
 from deploy.access_options import add_access
 from deploy.commands.common_options import BadOptions, add_directory
 from deploy.commands.target import directory_or_address
+from deploy.local.interrupts import until_interrupted
 from deploy.operations.restart_local import restart
 from deploy.operations.restart_remote import restart_remote
 
@@ -49,17 +53,12 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         if options.config or options.settings:
             raise BadOptions("--config and --set need --dir: with --url, change each process's file first")
         words = () if options.program is None else _split(options.program)
-        return restart_remote(target, words, screen, force=options.force, dry_run=options.dry_run)
+        steps = partial(restart_remote, target, words, screen, force=options.force, dry_run=options.dry_run)
+        return trio.run(until_interrupted, steps)
     if options.program is not None:
         raise BadOptions("--exec needs --url: the launcher restarts a local cluster by itself")
     return restart(
-        target,
-        options.config,
-        options.settings,
-        screen,
-        force=options.force,
-        dry_run=options.dry_run,
-        accepts=screen.accepts,
+        target, options.config, options.settings, screen, force=options.force, dry_run=options.dry_run
     )
 
 

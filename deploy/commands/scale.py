@@ -4,17 +4,24 @@ from __future__ import annotations
 
 import argparse
 import re
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+import trio
+
+from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.access_options import add_access
 from deploy.commands.common_options import BadOptions, add_directory
 from deploy.commands.target import directory_or_address
+from deploy.local.interrupts import until_interrupted
+from deploy.local.plan import ClusterKind
+from deploy.local.record import existing_record
 from deploy.operations.autoscaling import Bounds
 from deploy.operations.scale_auto import MEGABYTE, AutoscaleOptions, autoscale
-from deploy.operations.scale_local import scale
-from deploy.operations.scale_memcached import has_memcached_nodes, scale_nodes
+from deploy.operations.scale_local import scale, scaling_alone
+from deploy.operations.scale_memcached import scale_nodes
 from deploy.operations.scale_remote import want
 from deploy.operations.scale_routers import scale_routers, settle_routers
 
@@ -102,15 +109,27 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
             )
         if options.ending:
             screen.note("warning: --ending is ignored without --dir: the members choose which replicas leave")
-        return want(target, shards, replicas, screen, dry_run=dry_run)
+        return _scale_remote(target, options, screen)
     if options.auto:
         screen.asks = False
         return _autoscale(target, options, screen)
-    if has_memcached_nodes(target):
+    if existing_record(target).kind is ClusterKind.MEMCACHED:
         if replicas:
             screen.note("--replicas is ignored, because memcached nodes have none")
-        return scale_nodes(target, shards, screen, dry_run=dry_run, ending=options.ending)
-    return scale(target, shards, replicas, screen, dry_run=dry_run, ending=options.ending)
+        with scaling_alone(target):
+            scale_nodes(target, shards, screen, dry_run=dry_run, ending=options.ending)
+        return 0
+    steps = partial(scale, target, shards, replicas, screen, dry_run=dry_run, ending=options.ending)
+    return trio.run(until_interrupted, steps)
+
+
+def _scale_remote(address: Address, options: argparse.Namespace, screen: Screen) -> int:
+    steps = partial(want, address, options.shards, options.replicas, screen, dry_run=options.dry_run)
+    try:
+        return trio.run(until_interrupted, steps)
+    except Interrupted:
+        screen.note("interrupted: the cluster is consistent. Run the same command to resume")
+        return 130
 
 
 def _scale_routers(options: argparse.Namespace, screen: Screen) -> int:
@@ -119,8 +138,12 @@ def _scale_routers(options: argparse.Namespace, screen: Screen) -> int:
 
     target = directory_or_address(options)
     if isinstance(target, Address):
-        return settle_routers(target, options.routers, screen, dry_run=options.dry_run)
-    return scale_routers(target, options.routers, screen, dry_run=options.dry_run)
+        trio.run(partial(settle_routers, target, options.routers, screen, dry_run=options.dry_run))
+        return 0
+
+    with scaling_alone(target):
+        trio.run(partial(scale_routers, target, options.routers, screen, dry_run=options.dry_run))
+    return 0
 
 
 def _autoscale(directory: Path, options: argparse.Namespace, screen: Screen) -> int:

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.errors import Failed
 from client.inspection.databases import WHOLE_FOR_CLUSTER_CLIENTS, Database
 from client.inspection.discovery import (
     discover,
@@ -56,11 +55,7 @@ def failovers(address: Address, screen: Screen, *, as_json: bool) -> int:
     if isinstance(view, str):
         screen.failed(explain_no_answer(address, view))
         return 1
-    try:
-        reports = trio.run(collect, seen)
-    except Failed as error:
-        screen.failed(str(error))
-        return 1
+    reports = trio.run(collect, seen)
     names = {line.id: str(line.address) for line in view.lines}
     if as_json:
         screen.failovers_json(reports)

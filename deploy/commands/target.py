@@ -16,7 +16,7 @@ from client.inspection.discovery import BUSY_TIMEOUT_MS
 from client.inspection.node_view import NodeView, observe_all
 from client.login import log_in_as, present_login
 from client.tls import present_tls, speak_tls
-from client.topology import Address
+from client.topology import Address, is_loopback
 from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
 from deploy.commands.common_options import DIRECTORY, BadOptions
 from deploy.commands.table import COMMANDS
@@ -24,7 +24,7 @@ from deploy.commands.target_rule import Target, choose_target
 from deploy.local.access.own_login import keep_login
 from deploy.local.access.plain_port import past_plain_port
 from deploy.local.member_to_ask import member_to_ask
-from deploy.local.ports import cluster_directory, is_here
+from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, existing_record
 from deploy.local.report import TARGET_MARK
 
@@ -186,5 +186,5 @@ def _find_directory(options: argparse.Namespace) -> Path | None:
     """The directory of the local cluster at the given address, if there is one."""
     address = _member_to_ask(_given_address(options), options.cluster_directory or DIRECTORY)
     view = trio.run(observe_all, [address], BUSY_TIMEOUT_MS)[address]
-    found = cluster_directory(view.pid) if isinstance(view, NodeView) and is_here(address) else ""
+    found = cluster_directory(view.pid) if isinstance(view, NodeView) and is_loopback(address.host) else ""
     return Path(found) if found else None

@@ -28,8 +28,7 @@ def run_detached(
         directory.mkdir(parents=True, exist_ok=True)
         log = os.open(directory / "launcher.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     except OSError as error:
-        reporter.failed(str(cannot_write(directory, error)))
-        return 1
+        raise cannot_write(directory, error) from None
 
     reading, writing = os.pipe()
     sys.stdout.flush()

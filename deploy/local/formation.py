@@ -25,6 +25,7 @@ from client.inspection.member_health import is_left_out
 from client.inspection.node_view import NodeView
 from deploy.local.plan import ClusterKind, ClusterPlan, ProcessPlan
 from gossip.slots import SLOT_COUNT
+from node.slots.shape_planner import some
 
 # A command is not resent before its effect can be visible. A vote takes tens of milliseconds.
 RESEND_MS: Final = 1_000
@@ -81,7 +82,7 @@ class Formation:
         plan = self._plan
         silent = [each.name for each in plan.processes() if each.port not in views]
         if silent:
-            return FormationStep((), f"{_some(silent)} to answer")
+            return FormationStep((), f"{some(silent)} to answer")
         if plan.kind is ClusterKind.MEMCACHED:  # memcached nodes are independent
             return FormationStep((), "")
 
@@ -91,7 +92,7 @@ class Formation:
             self._nodes = [each for each in self._processes if each.kind == "node"]
         loading = [each.name for each in self._nodes if views[each.port].loading]
         if loading and not self._assign:
-            return FormationStep((), f"{_some(loading)} to load data")
+            return FormationStep((), f"{some(loading)} to load data")
 
         # In a large cluster the members take many seconds to hear of each other. The votes run meanwhile.
         may_assign = self._assign and self._have_joined(views)
@@ -101,7 +102,7 @@ class Formation:
         ids = {views[each.port].id for each in self._nodes}
         lonely = [each.name for each in self._processes if not ids <= views[each.port].known_ids]
         if lonely:
-            return FormationStep(self._introduction(views, now_ms), f"{_some(lonely)} to meet the others")
+            return FormationStep(self._introduction(views, now_ms), f"{some(lonely)} to meet the others")
         if self._assign:
             return FormationStep((), self._unready(views, now_ms))
         return FormationStep(self._replacement(views, now_ms), self._unready(views, now_ms))
@@ -112,9 +113,9 @@ class Formation:
         spare = [each.name for each in self._nodes if each.port in self._without_role(views)]
         scale = f"grapevine scale --dir {self._plan.directory} stops such nodes"
         return [
-            *[f"{_some(removed)}: removed from the cluster. CLUSTER MEET brings it back, and {scale}"]
+            *[f"{some(removed)}: removed from the cluster. CLUSTER MEET brings it back, and {scale}"]
             * bool(removed),
-            *[f"{_some(spare)}: without a role in the cluster's shape. {scale}"] * bool(spare),
+            *[f"{some(spare)}: without a role in the cluster's shape. {scale}"] * bool(spare),
             *self._unfinished_scaling(views),
             *(f"{name} refuses writes: {why}" for name, why in self._refusing(views)),
         ]
@@ -139,9 +140,7 @@ class Formation:
         """Reintroduces the seed node if it lost its state file and the others have formed without it."""
         seed = self._plan.seed or self._plan.node_ports[0]
         met = next((each.port for each in self._nodes if len(views[each.port].known_ids) > 1), None)
-        if seed not in views or len(views[seed].known_ids) > 1:
-            return ()
-        if met is None:
+        if seed not in views or len(views[seed].known_ids) > 1 or met is None:
             return ()
         host, port = self._plan.address_of(met)
         return self._fresh([Command(seed, ("CLUSTER", "MEET", host, str(port)))], now_ms)
@@ -155,7 +154,7 @@ class Formation:
 
         for process in self._plan.nodes():
             view = views[process.port]
-            primary = views[self._plan.primary_port(process.shard)]
+            primary = views[self._plan.node_ports[process.shard]]
             if process.primary:
                 first, last = self._plan.slot_range(process.shard)
                 if not view.owned and not _served(first_node, first, last):
@@ -166,13 +165,13 @@ class Formation:
                 # A node can replicate a primary only after it has learned that the primary owns slots.
                 if view.slots_of(primary.id):
                     due.append(Command(process.port, ("CLUSTER", "REPLICATE", primary.id)))
-                waiting.append(f"{process.name} to follow node-{self._plan.primary_port(process.shard)}")
+                waiting.append(f"{process.name} to follow node-{self._plan.node_ports[process.shard]}")
 
         if slot_map:
             due.append(Command(self._plan.node_ports[0], ("CLUSTER", "ASSIGNSLOTS", *slot_map)))
         if not waiting:
             return None
-        return FormationStep(self._fresh(due, now_ms), _some(waiting))
+        return FormationStep(self._fresh(due, now_ms), some(waiting))
 
     def _fresh(self, due: Sequence[Command], now_ms: int) -> tuple[Command, ...]:
         """The commands that were not sent within the last RESEND_MS."""
@@ -253,11 +252,11 @@ class Formation:
         replicas = [each for each in self._nodes if views[each.port].role == "replica"]
         behind = [each.name for each in replicas if not views[each.port].link_up or views[each.port].loading]
         if behind:
-            return f"{_some(behind)} to be in sync"
+            return f"{some(behind)} to be in sync"
 
         idle = self._idle(views)
         if idle:
-            return f"{_some([each.name for each in self._nodes if each.port in idle])} to get a role"
+            return f"{some([each.name for each in self._nodes if each.port in idle])} to get a role"
 
         online = sum(views[each.port].replicas_online for each in self._nodes)
         if online < len(replicas):
@@ -285,11 +284,6 @@ class Formation:
 def _served(view: NodeView, first: int, last: int) -> bool:
     """Whether any of these slots has an owner already."""
     return any(each.first <= last and first <= each.last for each in view.ranges)
-
-
-def _some(names: list[str]) -> str:
-    """Joins the first three names and counts the rest, to stay readable with 500 shards."""
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
 
 
 def planned_role(process: ProcessPlan) -> str:

@@ -26,13 +26,14 @@ These roles apply only to the first start. A failover changes them, and the laun
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, fields
 from enum import Enum
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Literal
 
+from client.errors import Failed
 from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.local.access.client_options import ClientOptions
@@ -44,7 +45,6 @@ from node.config.service_parameters import OWN_PORT, UNIX_SOCKETS
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
-    from deploy.local.record import ClusterRecord
     from node.config.config import Config
 
 PORT_MAX = 65_535
@@ -79,7 +79,7 @@ MEMCACHED: Final = "memcached"
 MEMCACHED_BYTES: Final = 64 << 20  # the default of memcached and ElastiCache
 
 
-class PlanError(ValueError):
+class PlanError(Failed, ValueError):
     """The requested cluster cannot exist; the text names the parameter and what to do."""
 
 
@@ -91,7 +91,7 @@ class ClusterKind(Enum):
     THREADS = "one memcached cache on several cores"
 
     @classmethod
-    def of(cls, cluster: ClusterPlan | ClusterRecord) -> ClusterKind:
+    def of(cls, cluster: ClusterSettings) -> ClusterKind:
         """cluster.json has no field for it, because 0.12 must be able to read that file."""
         if cluster.engine == MEMCACHED:
             return cls.MEMCACHED
@@ -121,17 +121,6 @@ class ProcessPlan:
 def at_host(host: str) -> str:
     """The -h option of redis-cli; empty for the default host."""
     return "" if host == LOCAL_HOST else f"-h {host} "
-
-
-def check_endpoints(endpoints: EndpointPorts, plan: ClusterPlan) -> None:
-    """Raises PlanError if an endpoint's port collides with another port of the group."""
-    ports = [port for port in endpoints.ports() if port]
-    others = {plan.router_port, *plan.own_ports, *(() if plan.host else plan.node_ports)}
-    if len({*ports, *others}) != len(ports) + len(others):
-        raise PlanError(
-            f"the ports of the primary, readers and Sentinel ({', '.join(map(str, ports))}), of the"
-            f" router ({plan.router_port}) and of the nodes ({plan.port} on) must differ"
-        )
 
 
 def endpoint_hints(
@@ -183,34 +172,31 @@ def describe_data(settings: Sequence[str]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterPlan:
+class ClusterSettings:
     """`shards` x (1 + `replicas`) nodes from `port` on and, unless `router_port` is 0, a router.
 
     Attributes:
-        endpoints: the router's ports for clients without cluster support.
-        plain: cluster mode is disabled.
-        engine: `redis`, or `memcached` for independent memcached nodes.
-        ports: the nodes' ports in ascending order, after scaling. Empty: consecutive from `port`.
-        first_shards: the number of shards at the first start, which determines zones; 0: `shards`.
         settings: `name=value` for every process, as with --set.
         zones: the processes are spread over these. A shard's copies get different ones if possible.
             A list that repeats a name gives the zone of each process, in their order; later ones take turns.
+        endpoints: the router's ports for clients without cluster support.
+        plain: cluster mode is disabled.
+        ports: the nodes' ports in ascending order, after scaling. Empty: consecutive from `port`.
+        first_shards: the number of shards at the first start, which determines zones; 0: `shards`.
         host: the first address, if each process has its own; '' if all use 127.0.0.1.
-        seed: the port of the node that new ones join; 0 for the first node.
+        engine: `redis`, or `memcached` for independent memcached nodes.
         memcached_port: the routers' port that serves the whole cluster to memcached clients; 0: none.
-        memcached_tls: memcached clients use TLS.
         routers: for --threads, the number of routers, from `router_port` on. They share `memcached_port`.
+        memcached_tls: memcached clients use TLS.
         router_index: the first router's position, fixed when the nodes first change; 0: after the last node.
         own_ports: one for each router that shares `router_port`; empty for a router that has it alone.
-        kind: what follows from all that.
-        values: the last of `settings` for each key. Read settings here, or typed and complete with `config`.
     """
 
     shards: int
     replicas: int
     port: int
     router_port: int
-    directory: Path
+    _: KW_ONLY
     settings: tuple[str, ...] = ()
     zones: tuple[str, ...] = ()
     endpoints: EndpointPorts | None = None
@@ -219,12 +205,29 @@ class ClusterPlan:
     first_shards: int = 0
     host: str = ""
     engine: str = "redis"
-    seed: int = 0
     memcached_port: int = 0
     routers: int = 1
     memcached_tls: bool = False
     router_index: int = 0
     own_ports: tuple[int, ...] = ()
+
+    def plan(self, directory: Path) -> ClusterPlan:
+        """Raises PlanError for an impossible cluster."""
+        shared = {each.name: getattr(self, each.name) for each in fields(ClusterSettings)}
+        return ClusterPlan(directory=directory, **shared)
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterPlan(ClusterSettings):
+    """The processes that such a cluster has in a directory.
+
+    Attributes:
+        seed: the port of the node that new ones join; 0 for the first node.
+        values: the last of `settings` for each key. Read settings here, or typed and complete with `config`.
+    """
+
+    directory: Path
+    seed: int = field(default=0, kw_only=True)
     kind: ClusterKind = field(init=False)
     values: Mapping[str, str] = field(init=False, compare=False, repr=False)
 
@@ -237,8 +240,8 @@ class ClusterPlan:
             raise PlanError("--engine memcached: its nodes have no replicas, no router and no cluster mode")
         if self.plain and self.shards != 1:
             raise PlanError(f"--shards {self.shards}: with cluster mode disabled there is one shard")
-        if self.endpoints is not None:
-            check_endpoints(self.endpoints, self)
+        if self.memcached_port and (self.plain or not self.router_port):
+            raise PlanError(f"--memcached-port {self.memcached_port}: requires a router")
 
         for setting in self.settings:
             if "=" not in setting[1:]:
@@ -250,7 +253,6 @@ class ClusterPlan:
         if not 0 <= self.replicas <= REPLICAS_MAX:
             raise PlanError(f"--replicas {self.replicas}: choose 0 to {REPLICAS_MAX}")
 
-        self._check_memcached()
         highest = PORT_MAX - BUS_OFFSET - self.node_count + 1
         if not 1 <= self.port <= highest:
             raise PlanError(
@@ -262,25 +264,6 @@ class ClusterPlan:
 
         if self.host:
             self._check_host()
-            return
-        for port in self.router_ports:
-            if port in self.node_ports:
-                raise PlanError(f"--router-port {port}: a node of this cluster has that port")
-            if is_beside_bus(port, self.node_ports):
-                raise PlanError(
-                    f"--router-port {port}: it is {BUS_OFFSET} away from a node's port, so a client port and"
-                    " a bus port would collide"
-                )
-
-    def _check_memcached(self) -> None:
-        if not self.memcached_port:
-            return
-        has_cluster_router = self.router_port and not self.plain
-        if not has_cluster_router:
-            raise PlanError(f"--memcached-port {self.memcached_port}: requires a router")
-        others = {*self.router_ports, *(() if self.host else self.node_ports)}
-        if self.memcached_port in others | {port + BUS_OFFSET for port in others}:
-            raise PlanError(f"--memcached-port {self.memcached_port}: another process has that port")
 
     def _check_host(self) -> None:
         try:
@@ -339,11 +322,9 @@ class ClusterPlan:
     def address_of(self, port: int) -> Address:
         """The address for the Redis protocol of the process that has this port in the plan."""
         address = self.client_address_of(port)
-        return (
-            Address(address.host, address.port + BUS_OFFSET)
-            if self.kind is ClusterKind.MEMCACHED
-            else address
-        )
+        if self.kind is ClusterKind.MEMCACHED:
+            return Address(address.host, address.port + BUS_OFFSET)
+        return address
 
     def client_address_of(self, port: int) -> Address:
         """The address that the clients of this process use."""
@@ -393,9 +374,6 @@ class ClusterPlan:
     def processes(self) -> Iterator[ProcessPlan]:
         yield from self.nodes()
         yield from self.router_processes()
-
-    def primary_port(self, shard: int) -> int:
-        return self.node_ports[shard]
 
     def zone_of(self, process: ProcessPlan) -> str:
         """The process's zone; '' without zones. A shard's n-th copy is n zones after its primary's."""
@@ -495,6 +473,12 @@ def sharing_settings(own_port: int, *, is_first: bool) -> Iterator[tuple[str, st
         yield "cluster-port", str(own_port + BUS_OFFSET)
         yield "router-votes", "no"
         yield "sentinel-port", "0"
+
+
+def refuse_own_to_each(settings: Iterable[str]) -> None:
+    """Raises PlanError for a setting that the processes cannot share."""
+    if setting := next((each for each in settings if key_of(each) in OWN_TO_EACH), None):
+        raise PlanError(f"--set {setting}: each process has its own; leave it out, and see --port and --dir")
 
 
 def check_router_count(count: int) -> None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.login import PASSWORD_VARIABLE, Login, acting_as
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
@@ -37,7 +38,7 @@ FOR_CLIENTS: Final = {
 """The parameters that give the routers a further port, each with its purpose."""
 
 
-class PortTaken(Exception):
+class PortTaken(Failed):
     """A port or address that the cluster needs is unavailable; the text says which, why, and what to do."""
 
 
@@ -59,6 +60,10 @@ class Listener:
     @property
     def ports(self) -> tuple[int, ...]:
         return (self.address.port,) if self.purpose else (self.address.port, self.address.port + BUS_OFFSET)
+
+    def use_of(self, port: int) -> str:
+        name = self.holders[0].name
+        return self.purpose or (name if port == self.address.port else f"the bus of {name}")
 
     def is_free(self) -> bool:
         host, port = self.address
@@ -115,7 +120,7 @@ def choose_router_port(avoid: Sequence[int]) -> int:
 
 
 async def check_ports(plan: ClusterPlan, running: Container[str] = (), held: Container[int] = ()) -> None:
-    """Raises PortTaken unless every port of the plan is free, or held by its own process.
+    """Raises PortTaken unless every port of the plan has one use, and is free or held by its own process.
 
     Routers that share their ports would silently share them with the routers of another cluster too.
 
@@ -123,8 +128,9 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = (), held: Con
         running: the names of the processes that already run.
         held: ports that the cluster has already.
     """
-    needed = [each for each in listeners(plan) if not any(holder.name in running for holder in each.holders)]
-    needed = [each for each in needed if each.option != LOCAL_PORT]  # the router waits for that one
+    every = [each for each in listeners(plan) if each.option != LOCAL_PORT]  # the router waits for that one
+    _refuse_collisions(every)
+    needed = [each for each in every if not any(holder.name in running for holder in each.holders)]
     _check_addresses(each.address.host for each in needed)
 
     taken = next((each for each in needed if each.address.port not in held and not each.is_free()), None)
@@ -165,6 +171,18 @@ async def check_ports(plan: ClusterPlan, running: Container[str] = (), held: Con
     raise PortTaken(f"port {address.port}{where} is taken by {who}: stop it or choose another {option}")
 
 
+def _refuse_collisions(every: Iterable[Listener]) -> None:
+    users: dict[Address, Listener] = {}
+    for each in every:
+        for port in each.ports:
+            other = users.setdefault(each.address._replace(port=port), each)
+            if other is not each:
+                raise PortTaken(
+                    f"port {port} is needed for {other.use_of(port)} and for {each.use_of(port)}: choose"
+                    f" another {each.option}"
+                )
+
+
 def has_running_router(plan: ClusterPlan, running: Container[str]) -> bool:
     """Whether a router holds the ports for clients. `running`: the names of the processes that run."""
     return any(each.name in running for each in plan.router_processes())
@@ -190,7 +208,3 @@ def cluster_directory(pid: int) -> str:
     else:
         return ""
     return str(directory) if (directory / "cluster.json").exists() else ""
-
-
-def is_here(address: Address) -> bool:
-    return address.host.startswith("127.") or address.host == "localhost"

@@ -17,21 +17,22 @@ import errno
 import fcntl
 import json
 import os
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Self
 
+from client.errors import Failed
 from client.topology import EndpointPorts
-from deploy.local.plan import ClusterKind, ClusterPlan
+from deploy.local.plan import ClusterKind, ClusterSettings
 from deploy.local.processes import ProcessKey, is_alive, open_files
 from gossip.state import LOCK_FILE, replace_file
 from node.config.siblings import LAUNCHER_LOCK
 
 FORMAT: Final = 1
-FORMAT_WITH_OWN_PORTS: Final = 2  # only with several routers, so that 0.9 can still read the others
+FORMAT_WITH_OWN_PORTS: Final = 2
 
 
-class RecordError(Exception):
+class RecordError(Failed):
     """The directory cannot be used; the text names the file and what to do."""
 
 
@@ -47,45 +48,20 @@ class Started:
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterRecord:
+class ClusterRecord(ClusterSettings):
     """The content of cluster.json.
 
     `formed` means that slots and replicas have been assigned once. From then on the nodes' state files hold
-    the roles, and a launcher only starts the processes. `settings` are parameters for all nodes.
+    the roles, and a launcher only starts the processes.
     """
 
-    shards: int
-    replicas: int
-    port: int
-    router_port: int
     formed: bool = False
     launcher: ProcessKey | None = None  # None after an orderly end; otherwise it may have died
-    started: tuple[Started, ...] = field(default=())  # the latest run of each process, which may have ended
-    settings: tuple[str, ...] = ()
-    zones: tuple[str, ...] = ()
-    endpoints: EndpointPorts | None = None
-    plain: bool = False  # cluster mode is disabled
-    ports: tuple[int, ...] = ()  # the nodes' ports, once the cluster was scaled
-    first_shards: int = 0  # the number of shards before it was first scaled
-    host: str = ""  # the first address, if each process has its own
-    engine: str = "redis"
-    memcached_port: int = 0  # the routers' port for memcached clients
-    routers: int = 1  # more only for --threads; see ClusterPlan
-    memcached_tls: bool = False  # memcached clients speak TLS
-    router_index: int = 0  # see ClusterPlan
-    own_ports: tuple[int, ...] = ()  # of the routers that share `router_port`
+    started: tuple[Started, ...] = ()  # the latest run of each process, which may have ended
 
     @property
     def kind(self) -> ClusterKind:
         return ClusterKind.of(self)
-
-    def plan(self, directory: Path) -> ClusterPlan:
-        return ClusterPlan(
-            self.shards, self.replicas, self.port, self.router_port, directory, self.settings, self.zones,
-            self.endpoints, self.plain, self.ports, self.first_shards, self.host, self.engine,
-            memcached_port=self.memcached_port, routers=self.routers, memcached_tls=self.memcached_tls,
-            router_index=self.router_index, own_ports=self.own_ports,
-        )  # fmt: skip
 
     def is_supervised(self) -> bool:
         """Whether its launcher still runs."""

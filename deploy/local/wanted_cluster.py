@@ -14,11 +14,11 @@ from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
 from deploy.local.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
-    OWN_TO_EACH,
     PORT_MAX,
     ClusterKind,
     ClusterPlan,
     PlanError,
+    refuse_own_to_each,
 )
 from deploy.local.ports import ROUTER_PORT, PortTaken, choose_router_port, has_running_router
 from deploy.local.record import ClusterRecord
@@ -81,12 +81,7 @@ def resolve(options: UpOptions, record: ClusterRecord | None, free_router_port: 
     Raises:
         PlanError: the options contradict the record, or describe an impossible cluster.
     """
-    # Only new ones: a failed start may have left such a setting in the record.
-    for setting in options.settings:
-        if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
-            raise PlanError(
-                f"--set {setting}: each process has its own; leave it out, and see --port and --dir"
-            )
+    refuse_own_to_each(options.settings)  # only new ones: a failed start may have left one in the record
 
     if record is not None:
         _refuse_contradictions(options, record)

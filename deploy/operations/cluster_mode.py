@@ -23,11 +23,10 @@ from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView, parse_info
 from deploy.local.orders import enable_cluster_mode
 from deploy.local.own_members import refuse_neighbours
-from deploy.local.record import ClusterRecord, RecordError
+from deploy.local.record import ClusterRecord
 from deploy.operations.restart_local import RollingRestart
 from deploy.operations.rolling import DISK_S, parameters
 from deploy.operations.scale_local import scaling_alone
-from node.config.config import ConfigError
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -57,30 +56,26 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
     Args:
         force: also restart a node whose data would be lost.
     """
-    try:
-        rolling = RollingRestart(directory, reporter)
-        record = rolling.record
-        trio.run(refuse_neighbours, record.plan(directory))
+    rolling = RollingRestart(directory, reporter)
+    record = rolling.record
+    trio.run(refuse_neighbours, record.plan(directory))
 
-        if force and not agreed:  # this description needs no healthy group
+    if force and not agreed:  # this description needs no healthy group
+        trio.run(_refuse_other_databases, record)
+    else:
+        # Keys in other databases can keep a replica from loading, so name them before waiting for health.
+        with suppress(_Unanswered):  # a node may be restarting; `_check` asks it again
             trio.run(_refuse_other_databases, record)
-        else:
-            # Keys in other databases can keep a replica from loading, so name them before waiting for health.
-            with suppress(_Unanswered):  # a node may be restarting; `_check` asks it again
-                trio.run(_refuse_other_databases, record)
-            trio.run(_despite_failover, rolling, reporter, partial(_check, rolling, record, force))
+        trio.run(_despite_failover, rolling, reporter, partial(_check, rolling, record, force))
 
-        if not agreed:
-            for line in CHANGES:
-                reporter.note(line)
-            reporter.note("nothing has changed yet: add --yes to apply the change")
-            return 0
+    if not agreed:
+        for line in CHANGES:
+            reporter.note(line)
+        reporter.note("nothing has changed yet: add --yes to apply the change")
+        return 0
 
-        with scaling_alone(directory):
-            trio.run(_despite_failover, rolling, reporter, partial(_change, rolling, record, force))
-    except (Failed, RecordError, ConfigError, OSError) as error:
-        reporter.failed(str(error))
-        return 1
+    with scaling_alone(directory):
+        trio.run(_despite_failover, rolling, reporter, partial(_change, rolling, record, force))
 
     reporter.note("this is a cluster with one shard now: grapevine status")
     return 0

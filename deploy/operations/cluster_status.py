@@ -20,11 +20,11 @@ from client.inspection.namespace_usage import total_usage
 from client.inspection.node_view import NodeView, Views
 from client.login import present_login
 from client.tls import present_tls
-from client.topology import Address
+from client.topology import Address, is_loopback
 from deploy.advice.router_load import check_router_load
 from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey
-from deploy.local.ports import cluster_directory, is_here
+from deploy.local.ports import cluster_directory
 from deploy.local.processes import is_alive
 from deploy.local.record import RecordError, read_record
 
@@ -55,7 +55,7 @@ class ClusterStatus:
         findings = [*judge(seen, _WARNED), *check_cluster(seen), *trio.run(check_router_load, seen)]
         self.warnings = list(map(str, findings))
         self.loss = machine_loss(seen) if view.cluster else None
-        self.orphaned = _without_launcher(view) if is_here(address) else ""
+        self.orphaned = _without_launcher(view) if is_loopback(address.host) else ""
 
         self.troubles = find_troubles(seen, REPORTED, plain=self.plain)
         if lost := majority_trouble(seen):

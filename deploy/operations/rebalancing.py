@@ -9,7 +9,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.cluster_view import slot_text
-from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.discovery import members_at
 from client.inspection.health import SPARES_ALLOWED, STATUS, find_troubles
 from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView
@@ -55,9 +55,6 @@ def rebalance(
     except Interrupted:
         reporter.note("interrupted: the cluster is consistent, and the remaining slots were not moved")
         return 130
-    except Failed as error:
-        reporter.failed(str(error))
-        return 1
 
 
 async def _balance_slots(
@@ -124,13 +121,11 @@ async def see(
     Raises:
         Failed: no member answers, or the cluster is unhealthy. No slots should move then.
     """
-    first, seen = await discover(address)
+    seen = await members_at(address)
     with trio.move_on_after(FIRST_LINK_S):
         while _has_new_replica(seen.values()):
             await trio.sleep(POLL_S)
-            first, seen = await discover(address)
-    if isinstance(first, str):
-        raise Failed(explain_no_answer(address, first))
+            seen = await members_at(address)
 
     views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
     dead = [] if needs_all else dead_nodes(views.values())

@@ -11,7 +11,7 @@ primary needs a replica in sync or its files, but other troubles are borne until
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -39,11 +39,11 @@ from deploy.local.orders import WantedNodes, reshape, restarts_processes, superv
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.owner.edits import belongs_in_file
 from deploy.local.owner.rolling_edits import RollingEdits
-from deploy.local.plan import OWN_TO_EACH, ClusterKind, PlanError, ProcessPlan
-from deploy.local.ports import FOR_CLIENTS, PortTaken, check_ports, ports_of
+from deploy.local.plan import ClusterKind, ProcessPlan, refuse_own_to_each
+from deploy.local.ports import FOR_CLIENTS, check_ports, ports_of
 from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.proxy_port import refuse_other_layout
-from deploy.local.record import ClusterRecord, RecordError, existing_record
+from deploy.local.record import ClusterRecord, existing_record
 from deploy.local.resizing import answering_port
 from deploy.local.shared_settings import by_key, canonical, key_of, with_changes
 from deploy.local.spawn import last_line
@@ -68,7 +68,7 @@ from node.slots.shape_planner import some
 from node.version import GRAPEVINE_VERSION, numbers_of
 
 if TYPE_CHECKING:
-    from deploy.local.report import Reporter
+    from deploy.local.report import InteractiveReporter, Reporter
 
 REFUSAL_S: Final = 2.0  # between two checks whether a process has failed to save
 NEEDS_LOGIN: Final = (
@@ -83,38 +83,32 @@ def restart(
     directory: Path,
     file: Path | None,
     settings: Sequence[str],
-    reporter: Reporter,
+    reporter: InteractiveReporter,
     *,
     force: bool,
-    dry_run: bool = False,
-    accepts: Callable[[Sequence[Finding]], bool] = lambda _findings: True,
+    dry_run: bool,
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
     Args:
         file, settings: the parameters to change during the restart. All others stay.
         force: also restart a node whose data would be lost, or that lacks room.
-        accepts: gets the harm that the new parameters would do, and says whether to go on.
     """
-    try:
-        rolling = RollingRestart(directory, reporter, settings)
-        with scaling_alone(directory):
-            edits = RollingEdits(rolling.record.plan(directory), file, settings, reporter.note)
-            wanted = _merged(edits.remaining, edits.lines, settings, reporter)
-            shared_config(directory, wanted)  # a wrong value is refused before all waiting
-            trio.run(refuse_neighbours, rolling.record.plan(directory))
-            trio.run(rolling.take_edits, wanted, edits, settings)
-            trio.run(rolling.refuse_taken_ports, wanted)
-            trio.run(partial(rolling.check_room, wanted, force=force))
-            if not accepts(trio.run(rolling.check, wanted)):
-                return 1
-            if dry_run:
-                trio.run(partial(rolling.describe, wanted, force=force))
-                return 0
-            return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
-    except (Failed, PlanError, PortTaken, RecordError, ConfigError, OSError) as error:
-        reporter.failed(str(error))
-        return 1
+    rolling = RollingRestart(directory, reporter, settings)
+    with scaling_alone(directory):
+        edits = RollingEdits(rolling.record.plan(directory), file, settings, reporter.note)
+        wanted = _merged(edits.remaining, edits.lines, settings, reporter)
+        shared_config(directory, wanted)  # a wrong value is refused before all waiting
+        trio.run(refuse_neighbours, rolling.record.plan(directory))
+        trio.run(rolling.take_edits, wanted, edits, settings)
+        trio.run(rolling.refuse_taken_ports, wanted)
+        trio.run(partial(rolling.check_room, wanted, force=force))
+        if not reporter.accepts(trio.run(rolling.check, wanted)):
+            return 1
+        if dry_run:
+            trio.run(partial(rolling.describe, wanted, force=force))
+            return 0
+        return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
 
 
 def _merged(
@@ -122,9 +116,7 @@ def _merged(
 ) -> tuple[str, ...]:
     """The cluster's settings with the changes of --config and --set. Raises ConfigError or PlanError."""
     changes = (*lines, *typed)
-    for setting in changes:
-        if setting.partition("=")[0].strip().lower() in OWN_TO_EACH:
-            raise ConfigError(f"{setting}: each process has its own, so it cannot be set for all")
+    refuse_own_to_each(changes)
     refuse_other_layout(before, changes)
 
     of_file = [each for each in lines if key_of(each) not in by_key(typed)]

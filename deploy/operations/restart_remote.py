@@ -12,21 +12,19 @@ import contextlib
 import shlex
 import subprocess
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
 
 from client.call import connect
-from client.connection import TIMEOUT_MS, ConnectionLost, NoAnswer
+from client.connection import TIMEOUT_MS, ConnectionLost
 from client.errors import Failed
 from client.inspection.app_hosts import app_routers
 from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe_all
 from client.resp import ErrorReply
-from client.topology import Address, BadView
-from deploy.local.interrupts import until_interrupted
+from client.topology import Address
 from deploy.local.plan import OWN_PORTS_OFFSET
 from deploy.local.spawn import describe_exit, last_words
 from deploy.operations.rolling import (
@@ -48,8 +46,14 @@ if TYPE_CHECKING:
     from deploy.local.report import Reporter
 
 
-def restart_remote(
-    address: Address, words: Sequence[str], reporter: Reporter, *, force: bool, dry_run: bool = False
+async def restart_remote(
+    address: Address,
+    words: Sequence[str],
+    reporter: Reporter,
+    stop: trio.Event,
+    *,
+    force: bool,
+    dry_run: bool,
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
@@ -58,16 +62,6 @@ def restart_remote(
         words: a command that restarts the process at {host} and {port}; empty for SHUTDOWN.
         force: also restart a node whose data would be lost.
     """
-    try:
-        return trio.run(until_interrupted, partial(_roll, address, words, reporter, force, dry_run))
-    except (Failed, NoAnswer, BadView) as error:
-        reporter.failed(str(error))
-        return 1
-
-
-async def _roll(
-    address: Address, words: Sequence[str], reporter: Reporter, force: bool, dry_run: bool, stop: trio.Event
-) -> int:
     first, seen = await discover(address)
     if isinstance(first, str):
         raise Failed(explain_no_answer(address, first))

@@ -16,7 +16,7 @@ from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.health import HEALTH, find_troubles
 from client.inspection.member_health import ProblemKind, disk_failure
 from client.inspection.node_view import NodeView, observe_all
-from client.settings import settings_at, values_at
+from client.settings import as_dict, settings_at, values_at
 from client.topology import Address, parse_info
 from deploy.local.shared_settings import canonical
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
@@ -157,8 +157,7 @@ async def parameters(address: Address, *names: str) -> dict[str, str]:
     """The present values of these parameters of a member, or of all."""
     reply = await call_ok(address, "CONFIG", "GET", *(names or ["*"]))
     assert isinstance(reply, list)
-    words = [word.decode(errors="replace") for word in reply if isinstance(word, bytes)]
-    return dict(zip(words[::2], words[1::2], strict=True))
+    return as_dict(reply)
 
 
 async def own_parameters(view: NodeView) -> dict[str, str]:

@@ -20,9 +20,8 @@ from deploy.local.access.own_login import enter_own
 from deploy.local.child import now_ms
 from deploy.local.interrupts import until_interrupted
 from deploy.local.own_members import own_views
-from deploy.local.record import RecordError
 from deploy.operations.autoscaling import Autoscaler, Bounds, Decision, ScalingPolicy
-from deploy.operations.scale_local import scalable, scale_until
+from deploy.operations.scale_local import scalable, scale
 from gossip.shape import SHARDS_MAX
 from node.config.config import ConfigError
 
@@ -76,15 +75,11 @@ def autoscale(
     Args:
         dry_run: only print the planned changes.
     """
-    try:
-        record = scalable(directory)
-        if record.plain:
-            raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
-        enter_own(directory, record.settings)
-        return trio.run(until_interrupted, _Keeper(directory, options, reporter, dry_run=dry_run).run)
-    except (Failed, RecordError, ConfigError, OSError) as error:
-        reporter.failed(str(error))
-        return 1
+    record = scalable(directory)
+    if record.plain:
+        raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
+    enter_own(directory, record.settings)
+    return trio.run(until_interrupted, _Keeper(directory, options, reporter, dry_run=dry_run).run)
 
 
 class _Keeper:
@@ -111,21 +106,23 @@ class _Keeper:
                 if decision.stays:
                     self._report(decision)
                 else:
-                    self._reporter.note(decision.reason)
-                    await scale_until(
-                        self._directory,
-                        decision.shards,
-                        None,
-                        self._reporter,
-                        stop,
-                        dry_run=self._dry_run,
-                        may_evict=False,
-                    )
-                    self._busy.clear()  # the cost of scaling must not count as load
+                    await self._act(decision, stop)
                     self._scaler.acted(now_ms())
             with trio.move_on_after(pause_ms / 1000):
                 await stop.wait()
         return INTERRUPTED
+
+    async def _act(self, decision: Decision, stop: trio.Event) -> None:
+        """A failure is only shown, and a later decision tries again."""
+        reporter = self._reporter
+        reporter.note(decision.reason)
+        try:
+            await scale(
+                self._directory, decision.shards, None, reporter, stop, dry_run=self._dry_run, may_evict=False
+            )
+        except (Failed, ConfigError, OSError) as error:
+            reporter.failed(str(error))
+        self._busy.clear()  # the cost of scaling must not count as load
 
     def _report(self, decision: Decision) -> None:
         hint = ""

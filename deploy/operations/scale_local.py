@@ -14,7 +14,6 @@ import fcntl
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from socket import SOCK_STREAM
 from typing import TYPE_CHECKING, Final
@@ -33,11 +32,10 @@ from deploy.backups.hand_over import hand_over_backups
 from deploy.following.way_back import check_outside_replicas
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.tls_files import ca_file
-from deploy.local.interrupts import until_interrupted
 from deploy.local.orders import WantedNodes, reshape, supervised_record
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.plan import PORT_MAX, ClusterKind, ClusterPlan, ProcessPlan
-from deploy.local.record import ClusterRecord, RecordError, existing_record, read_record
+from deploy.local.record import ClusterRecord, existing_record, read_record
 from deploy.local.reshaping import (
     ScaleStep,
     dead_nodes,
@@ -53,8 +51,7 @@ from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import check_copies, room_warning, see, show_moves
 from deploy.operations.scale_memory import check_new_shape
 from gossip.pacing import pause_ms
-from gossip.shape import Shape, ShapeError
-from node.config.config import ConfigError
+from gossip.shape import Shape
 from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move
 
@@ -67,28 +64,7 @@ STALL_TIMEOUT_S: Final = 60.0  # the longest wait without progress; a replica's 
 FULL_TIMEOUT_S: Final = 10.0  # the same while a full shard refuses slots
 
 
-def scale(
-    directory: Path,
-    shards: int | None,
-    replicas: int | None,
-    reporter: InteractiveReporter,
-    *,
-    dry_run: bool,
-    ending: Sequence[int] = (),
-) -> int:
-    """Returns 0 when the cluster has that shape.
-
-    Args:
-        shards, replicas: None keeps the current number.
-        ending: the ports of replicas to remove first, if they still exist.
-    """
-    return trio.run(
-        until_interrupted,
-        partial(scale_until, directory, shards, replicas, reporter, dry_run=dry_run, ending=ending),
-    )
-
-
-async def scale_until(
+async def scale(
     directory: Path,
     shards: int | None,
     replicas: int | None,
@@ -99,9 +75,11 @@ async def scale_until(
     ending: Sequence[int] = (),
     may_evict: bool = True,
 ) -> int:
-    """Like `scale`, inside trio. Setting `stop` interrupts it.
+    """Returns 0 when the cluster has that shape. Setting `stop` interrupts it.
 
     Args:
+        shards, replicas: None keeps the current number.
+        ending: the ports of replicas to remove first, if they still exist.
         may_evict: False keeps the shards if fewer have no room for the data.
     """
     try:
@@ -144,9 +122,6 @@ async def scale_until(
             f" {there.shards} --replicas {there.replicas} to go back"
         )
         return 130
-    except (Failed, RecordError, ShapeError, ConfigError, OSError) as error:
-        reporter.failed(str(error))
-        return 1
     return 0
 
 
@@ -268,6 +243,7 @@ def scalable(directory: Path) -> ClusterRecord:
 @contextlib.contextmanager
 def scaling_alone(directory: Path) -> Iterator[None]:
     """Locks the cluster for one scale or restart command. Raises Failed if another holds the lock."""
+    existing_record(directory)  # no other directory gets the file
     with (directory / "scale.lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

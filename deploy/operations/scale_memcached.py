@@ -7,7 +7,6 @@ removed node are lost.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -19,13 +18,12 @@ from client.errors import Failed
 from client.resp import ErrorReply
 from deploy.local.access.own_login import enter_own
 from deploy.local.orders import supervised_record
-from deploy.local.plan import SHARDS_MAX, ClusterKind, ClusterPlan, memcached_nodes
-from deploy.local.record import RecordError, existing_record, read_record
-from deploy.operations.scale_local import ports_for_new_nodes, resize, scaling_alone
+from deploy.local.plan import SHARDS_MAX, ClusterPlan, memcached_nodes
+from deploy.local.record import existing_record
+from deploy.operations.scale_local import ports_for_new_nodes, resize
 from deploy.operations.scale_memory import check_new_processes
 from gossip.shape import Shape
 from node.backups.primaries import first_failure
-from node.config.config import ConfigError
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -35,35 +33,15 @@ START_S: Final = 45.0  # time for new nodes to answer
 HEARD_S: Final = 1.0  # delay between delisting a node and stopping it, for requests in flight
 
 
-def has_memcached_nodes(directory: Path) -> bool:
-    """Whether the directory holds a cluster of memcached nodes."""
-    with suppress(RecordError):
-        record = read_record(directory)
-        return record is not None and record.kind is ClusterKind.MEMCACHED
-    return False
-
-
 def scale_nodes(
     directory: Path, count: int | None, reporter: Reporter, *, dry_run: bool, ending: Sequence[int] = ()
-) -> int:
-    """Returns 0 when there are `count` nodes.
+) -> None:
+    """Returns when there are `count` nodes. Raises Failed.
 
     Args:
         count: None keeps the current number.
         ending: the ports of the nodes to remove; by default the newest.
     """
-    try:
-        with scaling_alone(directory):
-            _scale(directory, count, ending, reporter, dry_run=dry_run)
-    except (Failed, RecordError, ConfigError, OSError) as error:
-        reporter.failed(str(error))
-        return 1
-    return 0
-
-
-def _scale(
-    directory: Path, count: int | None, ending: Sequence[int], reporter: Reporter, *, dry_run: bool
-) -> None:
     record = existing_record(directory)
     plan = record.plan(directory)
     ports = plan.node_ports
@@ -100,19 +78,19 @@ def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int
 
 async def _change(plan: ClusterPlan, ports: tuple[int, ...]) -> None:
     if len(ports) < plan.node_count:
-        await _announce_nodes(plan, ports, ports)
+        await _announce_nodes(plan, ports)
         await trio.sleep(HEARD_S)
 
     await resize(plan.directory, Shape(len(ports), 0), ports)
-    await _announce_nodes(plan, ports, ports)
+    await _announce_nodes(plan, ports)
 
 
-async def _announce_nodes(plan: ClusterPlan, listeners: Sequence[int], ports: Sequence[int]) -> None:
-    """Makes each node in `listeners` return the nodes at `ports` in auto discovery."""
+async def _announce_nodes(plan: ClusterPlan, ports: Sequence[int]) -> None:
+    """Makes the nodes at these ports list each other in auto discovery."""
     nodes = memcached_nodes(plan, ports)
     with trio.move_on_after(START_S) as limit, first_failure():
         async with trio.open_nursery() as nursery:
-            for port in listeners:
+            for port in ports:
                 nursery.start_soon(_announce_to, plan, port, nodes)
     if limit.cancelled_caught:
         raise Failed(f"not all nodes answer within {START_S:.0f} s; logs: {plan.directory}/*/node.log")

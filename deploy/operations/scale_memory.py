@@ -26,9 +26,6 @@ MOVE_BYTES: Final = 24 << 20  # for the tables, streams and snapshots of a move,
 
 async def check_new_processes(plan: ClusterPlan, count: int) -> None:
     """Raises Failed if `count` more processes without data would take the memory of keys."""
-    if count <= 0:
-        return
-
     views = await observe_all(map(plan.address_of, plan.node_ports), TIMEOUT_MS)
     infos = [each.info for each in views.values() if isinstance(each, NodeView)]  # all see one container
     if (container := _container_of(infos)) is not None:

@@ -6,7 +6,6 @@ any slots get their first roles from scale_first.py.
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -19,12 +18,10 @@ from client.inspection.discovery import BUSY_TIMEOUT_MS, discover, explain_no_an
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
-from client.slot_moves import Interrupted
 from client.topology import Address, BadView
 from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
 from deploy.following.way_back import check_outside_replicas
-from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of, shape_of
 from deploy.machines.roles import next_trade, planned_nodes
 from deploy.operations.consent import is_accepted
@@ -32,7 +29,7 @@ from deploy.operations.placement import repair_placement, replace_replica
 from deploy.operations.rebalancing import check_copies, room_warning, see
 from deploy.operations.rolling import wait_healthy
 from deploy.operations.scale_first import form, wait_for_nodes
-from gossip.shape import Shape, ShapeError
+from gossip.shape import Shape
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter, Reporter
@@ -46,36 +43,16 @@ CALM_S: Final = 3.0  # after a shape change, pods need a moment to offer to leav
 MORE: Final = "needed"  # the last word of the to-do text when only nodes are missing
 
 
-def want(
+async def want(
     address: Address,
     shards: int | None,
     replicas: int | None,
     reporter: InteractiveReporter,
+    stop: trio.Event,
     *,
     dry_run: bool,
 ) -> int:
-    """Returns 0 when the cluster has that shape, and 1 if it fails or lacks nodes.
-
-    None for `shards` or `replicas` keeps the current number.
-    """
-    try:
-        return trio.run(until_interrupted, partial(_want, address, shards, replicas, reporter, dry_run))
-    except Interrupted:
-        reporter.note("interrupted: the cluster is consistent. Run the same command to resume")
-        return 130
-    except (Failed, ShapeError, NotConnected, ConnectionLost, BadView) as error:
-        reporter.failed(str(error))
-        return 1
-
-
-async def _want(
-    address: Address,
-    shards: int | None,
-    replicas: int | None,
-    reporter: InteractiveReporter,
-    dry_run: bool,
-    stop: trio.Event,
-) -> int:
+    """Returns 0 when the cluster has that shape. None keeps a number. Raises Failed or Interrupted."""
     joined = [await _first_view(address, reporter)]
     if joined[0].cluster and not joined[0].ranges:
         if shards is None:

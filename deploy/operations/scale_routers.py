@@ -15,10 +15,9 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.call import Refused, call_ok
-from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.discovery import members_at
-from client.inspection.node_view import NodeView, observe_all
+from client.inspection.node_view import NodeView, observe, observe_all
 from client.text import many
 from client.topology import Address, parse_address
 from deploy.local.access.own_login import enter_own
@@ -26,15 +25,13 @@ from deploy.local.child import log_path
 from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.own_ports import candidate_ports, own_ports_for, router_count
-from deploy.local.plan import ClusterPlan, PlanError, check_router_count
-from deploy.local.ports import PortTaken, check_ports
-from deploy.local.record import RecordError, existing_record
+from deploy.local.plan import ClusterPlan, check_router_count
+from deploy.local.ports import check_ports
+from deploy.local.record import existing_record
 from deploy.local.resizing import answering_port
 from deploy.local.spawn import last_line
 from deploy.operations.rolling import HEALTHY_S, POLL_S
-from deploy.operations.scale_local import scaling_alone
 from deploy.operations.scale_memory import check_new_processes
-from node.config.config import ConfigError
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -42,19 +39,8 @@ if TYPE_CHECKING:
 FORGET_MS: Final = 15_000  # the voters decide it
 
 
-def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_run: bool) -> int:
-    """Returns 0 when `count` routers serve the local cluster in this directory."""
-    try:
-        existing_record(directory)
-        with scaling_alone(directory):
-            trio.run(_scale, directory, count, reporter, dry_run)
-    except (Failed, NoAnswer, PlanError, PortTaken, RecordError, ConfigError, OSError) as error:
-        reporter.failed(str(error))
-        return 1
-    return 0
-
-
-async def _scale(directory: Path, count: int, reporter: Reporter, dry_run: bool) -> None:
+async def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_run: bool) -> None:
+    """Returns when `count` routers serve the local cluster in this directory. Raises Failed."""
     record = existing_record(directory)
     plan = record.plan(directory)
     own_ports, before = own_ports_for(plan, count), router_count(record)
@@ -110,7 +96,7 @@ def _serves(view: NodeView | str, plan: ClusterPlan) -> bool:
 
 async def _forget_former(plan: ClusterPlan, before: tuple[int, ...], node: Address) -> None:
     """Removes the routers that the launcher has stopped, once gossip has noticed their end."""
-    view = await _view_of(node)
+    view = await observe(node)
     hosts = {plan.address_of(plan.router_port).host, view.announced_host}
 
     def is_former(at: Address) -> bool:
@@ -127,13 +113,7 @@ async def _forget_former(plan: ClusterPlan, before: tuple[int, ...], node: Addre
         if trio.current_time() > deadline_s:
             raise Failed(f"the members still list the router {ended[0]}: run the command again")
         await trio.sleep(POLL_S)
-        view = await _view_of(node)
-
-
-async def _view_of(address: Address) -> NodeView:
-    if isinstance(view := (await observe_all([address]))[address], str):
-        raise Failed(f"{view}: run the command again")
-    return view
+        view = await observe(node)
 
 
 async def _forget_dead(view: NodeView, is_former: Callable[[Address], bool]) -> None:
@@ -151,18 +131,9 @@ def _dead_routers(view: NodeView) -> Mapping[str, Address]:
     return {member_id: parse_address(address) for member_id, _, address in entries}
 
 
-def settle_routers(address: Address, count: int, reporter: Reporter, *, dry_run: bool) -> int:
-    """For a cluster that runs elsewhere. Returns 0 if each machine with routers runs `count` of them."""
-    try:
-        check_router_count(count)
-        trio.run(_settle, address, count, reporter, dry_run)
-    except (Failed, NoAnswer, PlanError) as error:
-        reporter.failed(str(error))
-        return 1
-    return 0
-
-
-async def _settle(address: Address, count: int, reporter: Reporter, dry_run: bool) -> None:
+async def settle_routers(address: Address, count: int, reporter: Reporter, *, dry_run: bool) -> None:
+    """For a cluster that runs elsewhere. Raises Failed unless each machine with routers runs `count`."""
+    check_router_count(count)
     views = [each for each in (await members_at(address)).values() if isinstance(each, NodeView)]
     running = Counter(each.address.host for each in views if each.role == "router")
     node = next((each for each in views if each.role != "router"), None)

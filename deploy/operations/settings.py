@@ -11,7 +11,7 @@ import trio
 
 from client.call import call_ok
 from client.errors import Failed
-from client.inspection.discovery import discover, explain_no_answer
+from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView, Views
 from client.settings import (
     REDIS_CONF,
@@ -167,10 +167,8 @@ def _stored(
 
 async def cluster_members(address: Address) -> Views:
     """The members of the cluster at `address`. Raises Failed if there is none."""
-    first, members = await discover(address)
-    if isinstance(first, str):
-        raise Failed(explain_no_answer(address, first))
-    if not first.cluster:
+    members = await members_at(address)
+    if not any(isinstance(each, NodeView) and each.cluster for each in members.values()):
         raise Failed(f"{address} is a stand-alone node, not a cluster: use CONFIG SET and CONFIG REWRITE")
     return members
 

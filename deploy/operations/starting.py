@@ -67,14 +67,13 @@ from deploy.local.node_directory import clear_directory, has_data, set_aside
 from deploy.local.own_ports import with_free_own_ports, with_routers
 from deploy.local.owner.followed_conf import FollowedConf
 from deploy.local.owner.service_files import service_files
-from deploy.local.plan import ClusterKind, ClusterPlan, PlanError, proxy_port_in
-from deploy.local.ports import ROUTER_PORT, PortTaken, check_ports, has_running_router
+from deploy.local.plan import ClusterKind, ClusterPlan, proxy_port_in
+from deploy.local.ports import ROUTER_PORT, check_ports, has_running_router
 from deploy.local.processes import ProcessKey, identify, is_alive
 from deploy.local.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
 from deploy.local.record import (
     ClusterRecord,
     DirectoryLock,
-    RecordError,
     cannot_write,
     read_record,
     write_record,
@@ -126,7 +125,7 @@ def _check_before_start(options: UpOptions) -> list[Finding]:
     """
     values = canonical(options.typed_settings)
     findings = check_values(values)
-    with contextlib.suppress(RecordError, PlanError, OSError):  # the start reports it
+    with contextlib.suppress(Failed, OSError):  # the start reports it
         if "maxmemory" in values and (record := read_record(options.directory)) is not None:
             plan, before = record.plan(options.directory), canonical(record.settings)
             findings += check_data_files(
@@ -145,7 +144,7 @@ def _launch(options: UpOptions, reporter: Reporter, private_fds: Sequence[int] =
         lock = _take_directory(options)
         with contextlib.closing(contextlib.ExitStack()) as backup_files:  # they must not see our errors
             _Start(options, reporter, backup_files).run(fork_server, service_manager)
-    except (Failed, PlanError, RecordError, PortTaken, ConfigError, StartError) as error:
+    except (Failed, ConfigError, StartError) as error:
         reporter.failed(str(error))
         return 1
     except OSError as error:
@@ -602,10 +601,7 @@ def _as_saved(options: UpOptions, source: BackupSource) -> UpOptions:
 
 
 def _already_running(directory: Path) -> str:
-    try:
-        record = read_record(directory)
-    except RecordError:
-        record = None
+    record = read_record(directory)
     where = f"in {directory}"
     if record is None or record.launcher is None:
         return (

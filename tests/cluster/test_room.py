@@ -4,6 +4,7 @@ import pytest
 import redis
 import trio
 
+from client.errors import Failed
 from client.inspection.discovery import discover
 from client.ports import free_ports
 from client.topology import Address
@@ -12,7 +13,7 @@ from console.harm import harm_of_action
 from deploy.commands import fit_check
 from deploy.commands.screen import Screen
 from deploy.kubernetes import fit
-from deploy.operations.scale_local import scale_until
+from deploy.operations.scale_local import scale
 from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster
 
@@ -95,9 +96,7 @@ async def test_the_console_warns_also_without_a_launcher(cluster, monkeypatch):
         assert ("do not fit" in await harm_of_action("scale", fields, action, members)) == warns
 
 
-async def test_the_autoscaler_keeps_the_shards_that_the_data_needs(cluster, capsys):
-    status = await scale_until(
-        cluster.directory, 1, None, Screen(), trio.Event(), dry_run=False, may_evict=False
-    )
-    assert (status, "the shards stay" in capsys.readouterr().err) == (1, True)
+async def test_the_autoscaler_keeps_the_shards_that_the_data_needs(cluster):
+    with pytest.raises(Failed, match="the shards stay"):
+        await scale(cluster.directory, 1, None, Screen(), trio.Event(), dry_run=False, may_evict=False)
     assert sum(cluster.node(each).dbsize() for each in cluster.ports) == 1_300

@@ -114,4 +114,4 @@ async def test_the_launcher_starts_while_the_old_server_has_the_port(tmp_path):
     node_port, router_port = free_ports(2)
     with socket.create_server(("127.0.0.1", 0)) as other:
         settings = (*DROP_IN[:2], f"router-local-port={other.getsockname()[1]}")
-        await check_ports(ClusterPlan(1, 0, node_port, router_port, tmp_path, settings))
+        await check_ports(ClusterPlan(1, 0, node_port, router_port, tmp_path, settings=settings))

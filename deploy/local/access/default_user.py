@@ -5,7 +5,6 @@ Once ACL SETUSER has changed that user, the cluster stores it, and `requirepass`
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,9 +16,10 @@ from client.call import call, call_ok
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.login import Login, acting_as
-from client.resp import ErrorReply
+from client.resp import ErrorReply, as_bytes
 from client.topology import Address
 from deploy.local.access.password import password_file, read_password
+from node.acl.rules import password_digest
 
 VOTE_MS: Final = 15_000
 POLL_S: Final = 0.05
@@ -133,4 +133,4 @@ async def _is_open(address: Address) -> bool:
 
 
 def _digest(password: str) -> bytes:
-    return hashlib.sha256(password.encode(errors="surrogateescape")).hexdigest().encode()
+    return password_digest(as_bytes(password)).encode()

@@ -8,10 +8,10 @@ import trio
 
 from client.inspection.node_view import NodeView, observe_all
 from client.tls import present_tls
-from client.topology import Address
+from client.topology import Address, is_loopback
 from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import read_drop_in_tls, speak_as_in
-from deploy.local.ports import cluster_directory, is_here
+from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, existing_record
 from node.config.config import ConfigError
 
@@ -38,7 +38,7 @@ def past_plain_port(address: Address, directory: Path | None) -> Address:
 
 
 def _directory_at(address: Address) -> Path | None:
-    if present_tls() is not None or not is_here(address):
+    if present_tls() is not None or not is_loopback(address.host):
         return None
 
     view = trio.run(observe_all, [address])[address]

@@ -167,7 +167,7 @@ async def test_a_start_waits_while_a_node_reads_its_files(tmp_path: Path, monkey
 def test_the_generated_password_applies_beside_processes_conf(tmp_path, text, settings, passwords) -> None:
     own_config(tmp_path).write_text(text)
     password_file(tmp_path).write_text("made")
-    plan = ClusterPlan(1, 0, 7000, 0, tmp_path, settings)
+    plan = ClusterPlan(1, 0, 7000, 0, tmp_path, settings=settings)
     words = process_words(plan, next(plan.nodes()))
     config = load_config(build_parser().parse_args(words[1:]))
     assert (config.text("requirepass"), config.text("masterauth")) == passwords

@@ -19,7 +19,7 @@ OF_REDIS = ("masteruser=repl", "masterauth=x")
 
 
 def plan_of(directory, settings):
-    return ClusterPlan(1, 1, 7000, 6379, directory, settings)
+    return ClusterPlan(1, 1, 7000, 6379, directory, settings=settings)
 
 
 @pytest.mark.parametrize("is_new", [True, False])

@@ -8,9 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from client.topology import EndpointPorts
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.hints import hints_of
 from deploy.local.plan import ClusterPlan, PlanError, describe_data, node_arguments
+from deploy.local.ports import PortTaken, check_ports
 from gossip.slots import SLOT_COUNT
 
 HERE = Path("/somewhere")
@@ -38,7 +40,7 @@ def test_every_shard_gets_a_primary_and_its_replicas(shards: int, replicas: int)
     for shard in range(shards):
         members = [each for each in nodes if each.shard == shard]
         assert [each.primary for each in members] == [True] + [False] * replicas
-        assert members[0].port == plan(shards, replicas, 8000).primary_port(shard)
+        assert members[0].port == plan(shards, replicas, 8000).node_ports[shard]
 
 
 def test_a_router_comes_last_and_can_be_left_out() -> None:
@@ -75,9 +77,6 @@ def test_command_lines_join_the_first_node() -> None:
         ({"port": 0}, "--port 0: choose 1 to 55530"),
         ({"port": 55531}, "--port 55531: choose 1 to 55530"),
         ({"router_port": 55536}, "--router-port 55536: choose 1 to 55535"),
-        ({"router_port": 7003}, "--router-port 7003: a node of this cluster has that port"),
-        ({"router_port": 17003}, "--router-port 17003: it is 10000 away from a node's port"),
-        ({"port": 16377}, "--router-port 6379: it is 10000 away from a node's port"),
     ],
 )
 def test_impossible_clusters_are_refused_by_parameter(wish: dict[str, int], complaint: str) -> None:
@@ -108,7 +107,7 @@ def test_every_process_can_have_an_address_of_its_own() -> None:
 
 
 def test_settings_and_zones_reach_every_process() -> None:
-    wanted = ClusterPlan(2, 1, 7000, 6379, HERE, ("lease-ms=2000",), ("a", "b"))
+    wanted = ClusterPlan(2, 1, 7000, 6379, HERE, settings=("lease-ms=2000",), zones=("a", "b"))
     for process in wanted.processes():
         words = node_arguments(wanted, process)
         assert words[words.index("--set") + 1] == "lease-ms=2000"
@@ -121,7 +120,7 @@ def test_copies_of_a_shard_are_in_different_zones_while_there_are_enough(
     shards: int, replicas: int, count: int
 ) -> None:
     zones = tuple(f"z{number}" for number in range(count))
-    wanted = ClusterPlan(shards, replicas, 8000, 0, HERE, (), zones)
+    wanted = ClusterPlan(shards, replicas, 8000, 0, HERE, zones=zones)
     for shard in range(shards):
         used = {wanted.zone_of(each) for each in wanted.nodes() if each.shard == shard}
         assert len(used) == min(count, 1 + replicas)
@@ -138,7 +137,7 @@ def test_invalid_settings_and_zones_are_rejected(
     settings: tuple[str, ...], zones: tuple[str, ...], text: str
 ) -> None:
     with pytest.raises(PlanError, match=text):
-        ClusterPlan(1, 1, 7000, 0, HERE, settings, zones)
+        ClusterPlan(1, 1, 7000, 0, HERE, settings=settings, zones=zones)
 
 
 @pytest.mark.parametrize(
@@ -166,13 +165,28 @@ def test_hints_name_what_the_router_understands() -> None:
     assert 'Client("127.0.0.1:11211")' in carried
 
 
+def test_a_port_for_memcached_clients_needs_a_router() -> None:
+    with pytest.raises(PlanError, match="--memcached-port 11211: requires a router"):
+        replace(plan(3, 1, 7000, 0), memcached_port=11211)
+
+
 @pytest.mark.parametrize(
-    ("port", "router_port", "why"),
-    [(7001, 6379, "another process"), (17002, 6379, "another"), (11211, 0, "requires a router")],
+    ("wish", "uses", "option"),
+    [
+        ({"router_port": 7003}, "7003 is needed for node-7003 and for router-7003", "--router-port"),
+        ({"router_port": 17003}, "for the bus of node-7003 and for router-17003", "--router-port"),
+        ({"port": 16377}, "for node-16379 and for the bus of router-6379", "--router-port"),
+        ({"memcached_port": 7001}, "for node-7001 and for memcached clients", "--memcached-port"),
+        ({"memcached_port": 17002}, "for the bus of node-7002 and for memcached", "--memcached-port"),
+        ({"endpoints": EndpointPorts(6380, 6380)}, "for the primary and for readers", "router-reader-port"),
+        ({"endpoints": EndpointPorts(6379)}, "for router-6379 and for the primary", "router-primary-port"),
+        ({"settings": ("router-proxy-port=7005",)}, "for node-7005 and for plain", "router-proxy-port"),
+        ({"settings": ("http-port=6998",)}, "7000 is needed for node-7000 and for HTTP", "http-port"),
+    ],
 )
-def test_a_port_for_memcached_clients_is_a_routers_own(port: int, router_port: int, why: str) -> None:
-    with pytest.raises(PlanError, match=f"--memcached-port {port}.*{why}"):
-        replace(plan(3, 1, 7000, router_port), memcached_port=port)
+async def test_a_port_has_one_use(wish, uses, option):
+    with pytest.raises(PortTaken, match=f"{uses}.*: choose another {option}$"):
+        await check_ports(replace(plan(), **wish))
 
 
 def test_several_routers_follow_each_other() -> None:

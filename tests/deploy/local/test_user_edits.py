@@ -12,7 +12,7 @@ def test_the_line_in_force_is_no_edit_after_a_failed_start_with_another(tmp_path
     old, new = (f"{line}a",), (f"{line}b",)
 
     def start(settings, before, of_file):
-        plan = ClusterPlan(1, 1, 7000, 6379, tmp_path, settings)
+        plan = ClusterPlan(1, 1, 7000, 6379, tmp_path, settings=settings)
         edits = UserEdits(plan, before, of_file, ())
         EditsAtStart(edits, plan, is_new=before is None, warns=True)
         return edits

@@ -16,11 +16,10 @@ def show(monkeypatch, *replica_infos):
     """The replica gives these answers in turn, and stays with the last."""
     infos = chain(replica_infos, repeat(replica_infos[-1]))
 
-    async def discover(address):
-        seen = {A: view(A), B: view(B), C: view(C, info=next(infos))}
-        return seen[address], seen
+    async def members_at(_address):
+        return {A: view(A), B: view(B), C: view(C, info=next(infos))}
 
-    monkeypatch.setattr(rebalancing, "discover", discover)
+    monkeypatch.setattr(rebalancing, "members_at", members_at)
 
 
 async def test_a_new_replica_gets_the_time_for_its_first_link(monkeypatch, autojump_clock):

@@ -37,7 +37,7 @@ def test_the_nodes_for_new_shards_do_not_count_as_replicas(spares, shards, repli
 
 def test_a_new_node_avoids_the_http_port_that_the_router_has(tmp_path):
     ports = free_ports(6)
-    plan = ClusterPlan(1, 0, ports[0], 0, tmp_path, ("http-port=0", f"http-port={ports[3]}"))
+    plan = ClusterPlan(1, 0, ports[0], 0, tmp_path, settings=("http-port=0", f"http-port={ports[3]}"))
     with socket.create_server(("127.0.0.1", ports[4])):
         assert ports_for_new_nodes(plan, 1) == [ports[2]]
 
@@ -136,7 +136,7 @@ async def test_a_node_that_rejects_the_list_of_nodes_is_named(nursery, tmp_path)
     await call(address, "ACL SETUSER default -config")
     plan = ClusterPlan(1, 0, address.port, 0, tmp_path)
     with pytest.raises(Failed, match=f"{address} rejected"):
-        await _announce_nodes(plan, plan.node_ports, plan.node_ports)
+        await _announce_nodes(plan, plan.node_ports)
 
 
 async def test_the_certificate_names_the_address_of_every_new_node(tmp_path):

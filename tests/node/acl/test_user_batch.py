@@ -24,7 +24,7 @@ class Loader(Member):
     def __init__(self, folder):
         self.file = folder / "acl"
         self.file.write_text("user edited on >a\nuser overridden on >a\n")
-        self.plan = ClusterPlan(1, 1, 7000, 6379, folder, (f"aclfile={self.file}",))
+        self.plan = ClusterPlan(1, 1, 7000, 6379, folder, settings=(f"aclfile={self.file}",))
         UserEdits(self.plan, None, (), ()).finish()
         super().__init__(*self.plan.settings, members="a")
         self.node.users.siblings = SimpleNamespace(directory=folder)
