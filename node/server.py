@@ -74,6 +74,7 @@ from node.databases import MemberDatabases, stored_count
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
 from node.engine.memory.checkpoints import stop_halted, when_open
+from node.engine.requests.dispatch import withhold_data
 from node.engine.requests.pubsub import close_with_handover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
@@ -92,6 +93,7 @@ from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.graceful_shutdown import Departure
 from node.lifecycle.housekeeping import Housekeeping
 from node.lifecycle.preload import preload
+from node.lifecycle.restore_mark import withhold_while_marked
 from node.lifecycle.signals import run_to_end, stop_on_signals
 from node.lifecycle.stop_mark import stops_with_cluster
 from node.lifecycle.supervisor import report_ready, report_stopping
@@ -419,6 +421,7 @@ class Node:
             self.replication.port = port = self.ports.port
             nursery = await stack.enter_async_context(trio.open_nursery())
             self.replication.data.begin_loading()  # before /readyz can be asked
+            await nursery.start(withhold_while_marked, Path(self.config.text("dir")), withhold_data)
             await nursery.start(despite_halts, serve_pages, self)
             await nursery.start(despite_halts, drive_pump, self.pump, partial(self._during_halt, nursery))
             await nursery.start(self.memory.run)

@@ -28,7 +28,12 @@ def mark_stopping(directory: Path) -> Iterator[None]:
 
 def is_stopping(directory: Path) -> bool:
     """Whether the launcher of this cluster is stopping it."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+    return is_locked(directory)
+
+
+def is_locked(path: Path) -> bool:
+    """Whether a launcher holds its lock. Raises OSError if it cannot be opened."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError as error:

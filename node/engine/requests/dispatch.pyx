@@ -57,9 +57,16 @@ cdef enum:
     MEMCACHED_LINE_BYTES = 1024  # enough for an `mg` with all its flags
 
 cdef bytes WAIT = b""
+cdef bint _withholds_data = False
 
 # `get`, `gets`, `bget`, an `mg` that neither touches nor creates its item, and the four gets of the binary protocol.
 cdef object MEMCACHED_READ = re.compile(rb" *(gets? |bget |mg +[^ \n]+( +[^TN \n][^ \n]*)* *\n)|\x80[\x00\x09\x0c\x0d]")
+
+
+def withhold_data(bint withholds):
+    """Unlike `Engine.loading`, it lets a cluster form, replicate and save (node/lifecycle/restore_mark.py)."""
+    global _withholds_data
+    _withholds_data = withholds
 
 
 cdef int dispatch_command(Session session, Command command, bint has_modes) except -1:
@@ -80,6 +87,8 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
         return DISPATCHED
 
     flags = command.flags
+    if _withholds_data and _uses_data(command, flags) and not flags & FLAG_LOADING:
+        return session._reject(command, b"LOADING Redis is loading the dataset in memory")
     if has_modes:
         if flags & FLAG_ADMIN and session.is_metered and "members_only" in command.spec.internal_flags:
             session.is_metered = False  # it passes on what a client has asked of another member
@@ -181,7 +190,11 @@ cdef bint _waits_for_role(Session session, Command command, uint32_t flags) exce
         return False
     if session.engine.reads_when_down and session.engine.cluster and flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY:
         return False
-    return flags & USES_DATA != 0 or command.first_key > 0 or _ends_transaction(session, command)
+    return _uses_data(command, flags) or _ends_transaction(session, command)
+
+
+cdef inline bint _uses_data(Command command, uint32_t flags) noexcept:
+    return flags & USES_DATA != 0 or command.first_key > 0
 
 
 # A script and an EXEC are judged by what they contain.

@@ -1,0 +1,106 @@
+"""The nodes serve no data before a start has loaded its backup."""
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from threading import Event
+
+import pytest
+
+from client.ports import free_ports
+from tests.cluster.access import open_socket
+from tests.cluster.asking import ask, last, plain, until
+from tests.cluster.local import HERE, grapevine, launched, process
+from tests.cluster.owned_drop_in import DropIn
+from tests.support.oracle import Wire
+from tests.support.protocol import parse_reply
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
+
+LOADING = "LOADING Redis is loading the dataset in memory"
+LINES = ("save 3600 1", "spread-databases 0")
+LAUNCHER = """
+import pathlib, sys
+from node.lifecycle.restore_mark import mark_restoring
+with mark_restoring(pathlib.Path(sys.argv[1])):
+    print(flush=True)
+    sys.stdin.read()
+"""
+
+
+@pytest.fixture
+def server(tmp_path):
+    made = DropIn(tmp_path)
+    yield made
+    grapevine("down", "--force", "--dir", str(made.home))
+
+
+@contextmanager
+def reading(ports):
+    """Yields the replies to `GET k` that these ports give during the block, without the redirections."""
+    replies, ended = set(), Event()
+
+    def read(port):
+        while not ended.wait(0.005):
+            with suppress(OSError, EOFError), open_socket(port, 30) as link, closing(Wire(link)) as wire:
+                wire.call(b"READONLY")
+                while not ended.wait(0.001):
+                    reply = plain(parse_reply(wire.call(b"GET", b"k"))[0])
+                    if not str(reply).startswith(("MOVED", "CLUSTERDOWN", "MASTERDOWN")):
+                        replies.add(reply)
+
+    with ThreadPoolExecutor(len(ports)) as pool:
+        readers = [pool.submit(read, port) for port in ports]
+        try:
+            yield replies
+        finally:
+            ended.set()
+    for each in readers:
+        each.result()
+
+
+def test_no_node_serves_before_the_backup_is_loaded(server, tmp_path):
+    backup = str(tmp_path / "backup.rdb")
+    server.up(*LINES, options=("--replicas", "1"))
+    server.ask("SET k restored")
+    assert grapevine("backup", "--port", str(server.port), "--to", backup).returncode == 0
+    server.ask("SET k old")
+    server.run("down")
+
+    # These nodes come back with their own snapshots.
+    with reading(server.ports[:2]) as replies:
+        server.up(*LINES, options=("--restore", backup, "--yes"))
+        assert {last(port, "READONLY|GET k") for port in server.ports[:2]} == {"restored"}
+    assert replies - {"restored"} == {LOADING}
+    server.run("down")
+
+    # And these are new.
+    ports = free_ports(3)
+    options = ("--shards", "1", "--replicas", "1", "--port", str(ports[0]), "--router-port", str(ports[2]))
+    with reading(ports[:2]) as replies, launched(tmp_path / "new", *options, "--restore", backup):
+        assert {last(port, "READONLY|GET k") for port in ports[:2]} == {"restored"}
+    assert replies - {"restored"} == {LOADING}
+
+
+def test_a_node_waits_in_each_of_its_runs_until_the_launcher_is_killed(tmp_path):
+    (port,) = free_ports(1)
+    (tmp_path / "node").mkdir()
+
+    @contextmanager
+    def node():
+        with process("node", "--port", str(port), "--dir", str(tmp_path / "node"), log=tmp_path / "log"):
+            until(port, "PING", ["PONG"])
+            yield
+
+    words = [sys.executable, "-c", LAUNCHER, str(tmp_path)]
+    with subprocess.Popen(words, cwd=HERE, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as launcher:
+        assert launcher.stdout.readline()
+        with node():
+            assert ask(port, "GET k|SET k v|DBSIZE|SCAN 0|EVAL return 0|FLUSHALL") == [LOADING] * 6
+
+        with node():
+            assert last(port, "SET k v") == LOADING
+            launcher.kill()
+            wait_until(lambda: last(port, "SET k v") == "OK")
