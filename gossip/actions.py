@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from gossip.members import MemberStatus
 from gossip.messages import Address, Envelope, RegisterNews
 from gossip.register import RegisterError
-from gossip.topology import Topology
+from gossip.topology import ShardView, Topology
 from gossip.votes import Value
 
 # -- the detector's actions -----------------------------------------------------------------------------
@@ -109,11 +109,13 @@ class Removed:
     """Another member removed us from the cluster (see `MemberCore.depart`).
 
     `incarnation` is the incarnation of the leave claim that it made in our name. `was_absent`: we were down
-    or cut off then, so all that we know of the cluster is outdated.
+    or cut off then, so all that we know of the cluster is outdated. `served`: our shard as it is now, if
+    its primary is known to be alive with data.
     """
 
     incarnation: int
     was_absent: bool = False
+    served: ShardView | None = None
 
 
 @dataclass(frozen=True, slots=True)

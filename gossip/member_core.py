@@ -76,7 +76,7 @@ from gossip.register import Action as RegisterAction
 from gossip.register import Change, Decided, Learned, Promised, ProposalFailed, RegisterError
 from gossip.register import PersistVotes as RegisterPersist
 from gossip.register import SendVote as RegisterSend
-from gossip.removal import dismissal, farewell, is_counted_on
+from gossip.removal import dismissal, farewell, is_counted_on, served_shard
 from gossip.saved_state import SavedState
 from gossip.timer_alignment import on_beat
 from gossip.topology import SHARD_PREFIX, SLOTS_REGISTER, ShardView, Topology, is_shard_register
@@ -341,10 +341,11 @@ class MemberCore:
         self._see(now_ms)
         for news in registers:
             self.learn(news)
-        removal = self._dismissal(records)
-        if removal and not (removal.was_absent and is_counted_on(self.id, self._build(None, 0), records)):
-            self._out.append(removal)
-            return
+        if removal := self._dismissal(records):
+            newest = self._build(None, 0)
+            if not (removal.was_absent and is_counted_on(self.id, newest, records)):
+                self._out.append(replace(removal, served=served_shard(self.meta.shard_id, newest, records)))
+                return
         self.company = self.company or teller != self.id
         revision = self.detector.members.former.revision
         self.detector.merge(records, teller, now_ms)

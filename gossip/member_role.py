@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from gossip.actions import Removed
 
 
 class Workload(NamedTuple):
@@ -28,6 +31,9 @@ class MemberRole:
     def may_go(self) -> bool:
         """Whether this member accepts its removal by another member. With False it stays."""
         return True
+
+    async def keep_data(self, removal: Removed) -> None:
+        """Awaited before we follow a removal. It saves the data that may exist nowhere else."""
 
     def removed(self) -> None:
         """Called when another member has removed us from the cluster, and so from our shard."""

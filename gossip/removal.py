@@ -18,7 +18,7 @@ claim like any accusation.
 A member that was down or cut off may still take itself for a primary, so its own opinion does not count. It
 asks for the cluster's state, and stays only if that still counts on its copy. It knows that it was absent if
 the claim is about an earlier run, or has two leaps, which a remover takes for a dead member. The others
-remember the claim for its return (former_members.py).
+remember the claim for its return (former_members.py). Before it goes, it saves data that they may lack.
 
 Rejected: banning its id for a while, as Redis does. Here any unknown sender triggers a state exchange, so the
 member would be back when the ban ended.
@@ -33,7 +33,7 @@ from gossip.actions import Removed
 from gossip.former_members import LEAP
 from gossip.messages import Claim, Left, MemberRecord
 from gossip.saved_state import SavedState
-from gossip.topology import MemberView, Topology
+from gossip.topology import MemberView, ShardView, Topology
 
 
 def farewell(record: MemberRecord) -> MemberRecord:
@@ -70,12 +70,22 @@ def is_counted_on(me: str, topology: Topology, records: Iterable[MemberRecord]) 
         topology: with the newest registers.
         records: of a member that was not absent.
     """
-    with_data = {each.member for each in records if each.status == "alive" and each.offset >= 0}
+    with_data = _with_data(records)
     return any(
         me in (shard.primary, *shard.in_sync) and shard.primary not in with_data
         for shard in topology.shards.values()
         if topology.ranges_of(shard.id)
     )
+
+
+def served_shard(shard_id: str, topology: Topology, records: Iterable[MemberRecord]) -> ShardView | None:
+    """That shard, if it has slots and a live primary with data. The arguments are as for `is_counted_on`."""
+    shard = topology.shards.get(shard_id)
+    return shard if shard and topology.ranges_of(shard_id) and shard.primary in _with_data(records) else None
+
+
+def _with_data(records: Iterable[MemberRecord]) -> set[str]:
+    return {each.member for each in records if each.status == "alive" and each.offset >= 0}
 
 
 def was_removed(saved_state: SavedState) -> bool:

@@ -844,7 +844,11 @@ class Service(Membership):
             await self._to_go.wait()
             self._to_go = trio.Event()
             removal, self._removal = self._removal, None
-            if removal is None or not self.core.depart(removal, boottime_ms()):
+            if removal is None:
+                continue
+
+            await self.core.role.keep_data(removal)
+            if not self.core.depart(removal, boottime_ms()):
                 continue
             _log.warning("this member was removed from cluster %s: it is alone now", self.cluster_id)
             self.join = ()

@@ -2,6 +2,9 @@
 
 A primary that has lost its memory does not wait for an unreachable replica for ever. That replica may return
 with the only copy of the data. It then follows nobody until the file is complete, however long that takes.
+
+A member that was removed while it was away puts off its departure in the same way, because that deletes its
+copy. If it restarts meanwhile, it is still a member, and learns of its removal again.
 """
 
 from __future__ import annotations
@@ -26,6 +29,9 @@ class GivenUpCopy:
 
     Args:
         on_saved: called when the node may follow its primary.
+
+    Attributes:
+        is_removed: the node is about to leave its cluster, and follows no primary.
     """
 
     def __init__(self, copy: LocalCopy, jobs: BackgroundJobs, on_saved: Callable[[], None]) -> None:
@@ -34,23 +40,28 @@ class GivenUpCopy:
         self._on_saved = on_saved
         self._saved: tuple[str, tuple[int, int]] | None = None  # the shard and position of the last file
         self._is_saving = False
+        self.is_removed = False
 
     def holds_back(self, shard: ShardView, files: DataFiles) -> bool:
         """Whether this node must not follow the shard's primary yet. It then begins to save, if it can."""
         copy = self._copy
-        if copy.shard_id != shard.id or not shard.has_given_up(copy.position):
-            return False
+        is_given_up = copy.shard_id == shard.id and shard.has_given_up(copy.position)
+        return self.is_removed or (is_given_up and self.needs_file(files))
+
+    def needs_file(self, files: DataFiles) -> bool:
+        """Whether the copy may have keys that are not saved. It then begins to save, if it can."""
+        copy = self._copy
         if copy.is_loading:  # the end of the loading asks again
             return True
-        if not (copy.is_whole and copy.has_keys()) or self._saved == (shard.id, copy.position):
+        if not (copy.is_whole and copy.has_keys()) or self._saved == (copy.shard_id, copy.position):
             return False
 
         if not self._is_saving:
-            self._is_saving = self._jobs.start_own(lambda: self._save(shard.id, files), urgent=True)
+            self._is_saving = self._jobs.start_own(lambda: self._save(files), urgent=True)
         return True
 
-    async def _save(self, shard_id: str, files: DataFiles) -> None:
-        position = self._copy.position
+    async def _save(self, files: DataFiles) -> None:
+        shard_id, position = self._copy.shard_id, self._copy.position
         try:
             if trouble := await files.keep_copy("-".join(map(str, position))):
                 log.error(

@@ -24,7 +24,7 @@ import logging
 import random
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from gossip.member_role import MemberRole, Workload
 from gossip.membership import Membership
@@ -81,9 +81,12 @@ from node.slots.slot_register import founding
 from node.write_refusals import WriteRefusals
 
 if TYPE_CHECKING:
+    from gossip.actions import Removed
     from node.network.background_jobs import BackgroundJobs
 
 log = logging.getLogger("grapevine.cluster")
+
+FILE_POLL_MS: Final = 20
 
 
 class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
@@ -574,6 +577,25 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             return False
         is_spare = self.copy.is_spare(topology.members.get(election.shard.primary))
         return is_spare and not self._given_up_copy.holds_back(election.shard, self.files)
+
+    async def keep_data(self, removal: Removed) -> None:
+        served, copy = removal.served, self.copy
+        is_spare = served is not None and served.id == copy.shard_id and served.has_writes_of(copy.epoch)
+        if is_spare or not removal.was_absent:  # a member that was present has asked `may_go`
+            return
+
+        self._given_up_copy.is_removed = True
+        when_open(self._follow_anew)
+        while is_halted() or self._given_up_copy.needs_file(self.files):
+            await self.background_jobs.pause(FILE_POLL_MS)
+
+        self._given_up_copy.is_removed = False
+        self._follow_anew()  # we may have refuted the removal meanwhile
+
+    def _follow_anew(self) -> None:
+        if self.election.follows:
+            shard = self.election.shard
+            self.replicate(Replicate(shard.id, shard.primary, shard.epoch))
 
     def removed(self) -> None:
         if self.copy.is_loading:
