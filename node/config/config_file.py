@@ -11,13 +11,12 @@ import errno
 import hashlib
 import os
 import re
-import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from node.config.system_call_filter import chown
+from node.config.file_access import access_of, grant
 
 _FILE_BYTES_MAX: Final = 1 << 20  # a configuration file of more than 1 MB is some other file
 # White space as Redis knows it. Python's methods of `str` also take a no-break space and its like for that.
@@ -138,7 +137,8 @@ def replace_file(path: Path, data: bytes) -> None:
     fresh = path.with_name(f".{path.name}.{os.getpid()}.new")
     try:
         with open(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as stream:
-            _dress_as(path, fresh)
+            if (access := access_of(path)) is not None:
+                grant(fresh, access)
             stream.write(data)
             stream.flush()
             os.fsync(stream.fileno())
@@ -150,18 +150,6 @@ def replace_file(path: Path, data: bytes) -> None:
         os.fsync(directory)
     finally:
         os.close(directory)
-
-
-def _dress_as(path: Path, fresh: Path) -> None:
-    """Gives a new file the owner and the permissions of the one it will replace."""
-    try:
-        was = path.stat()
-    except FileNotFoundError:  # the old file was deleted, so there is nothing to copy
-        return
-    now = fresh.stat()
-    if (was.st_uid, was.st_gid) != (now.st_uid, now.st_gid):
-        chown(fresh, was.st_uid, was.st_gid)
-    shutil.copymode(path, fresh)
 
 
 def split_rules(line: str) -> list[str]:

@@ -5,12 +5,9 @@ The launcher creates DIR/redis-dump.json. Whoever changes it later holds the loc
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import json
 import os
-import stat
-from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
@@ -18,7 +15,7 @@ from typing import Final, NamedTuple
 
 from client.errors import Failed
 from gossip.state import replace_file
-from node.config.system_call_filter import chown
+from node.config.file_access import Access, access_of, grant
 from node.snapshots.disk import Files, FreshFile
 from router.dump.kept_copies import COPIED_SUFFIX, ORIGINAL_SUFFIX, next_name, prune
 
@@ -33,23 +30,6 @@ class Stamp(NamedTuple):
 
     digest: str
     mtime_ns: int
-
-
-class Access(NamedTuple):
-    """Who may use a file. Redis and the backup job may run as other users."""
-
-    user: int
-    group: int
-    mode: int
-
-
-def access_of(path: Path) -> Access | None:
-    """None if there is no such file. Raises OSError."""
-    try:
-        status = path.stat()
-    except FileNotFoundError:
-        return None
-    return Access(status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode))
 
 
 def stamp_of(path: Path) -> Stamp | None:
@@ -196,7 +176,7 @@ def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRec
     write_dump_record(directory, replace(before, own=(*(in_place or before.own)[:1], new)))
 
     if (access := access_of(file.path) or before.access) is not None:
-        _grant(file.beside, access)
+        grant(file.beside, access)
 
     notes = []
     if found is None or before.is_own(found):
@@ -208,25 +188,6 @@ def install(directory: Path, file: FreshFile, before: DumpRecord, after: DumpRec
     after = replace(after, own=(new,), access=access, original=original)
     write_dump_record(directory, replace(after, is_disputed=False, trouble="", failures=0))
     return notes
-
-
-def _grant(path: Path, access: Access) -> None:
-    mode = access.mode | stat.S_IRUSR | stat.S_IWUSR
-    if not _if_allowed(lambda: chown(path, -1, access.group)):
-        mode = (mode & ~stat.S_IRWXG) | (mode & stat.S_IRWXO) << 3  # our own group was among the others
-    _if_allowed(lambda: path.chmod(mode))
-    _if_allowed(lambda: chown(path, access.user, -1))
-
-
-def _if_allowed(change: Callable[[], None]) -> bool:
-    """Only root may give a file away, a container may not know its owner, and a disk may have no modes."""
-    try:
-        change()
-    except OSError as error:
-        if error.errno not in (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP):
-            raise
-        return False
-    return True
 
 
 def _replace_foreign(directory: Path, file: FreshFile, *, is_original: bool) -> list[str]:

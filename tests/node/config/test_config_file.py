@@ -1,5 +1,6 @@
 """Configuration files as editors and systems write them: they read alike, and stay what they are."""
 
+import errno
 import os
 import stat
 from collections.abc import Callable
@@ -77,3 +78,18 @@ def test_a_rewritten_file_keeps_permissions_and_links(tmp_path: Path) -> None:
     after = file.stat()
     assert stat.S_IMODE(after.st_mode) == 0o640
     assert (after.st_uid, after.st_gid) == (before.st_uid, before.st_gid)
+
+
+def test_a_file_of_another_group_is_rewritten_without_opening_it_to_ours(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    file = tmp_path / "redis.conf"
+    file.write_text("timeout 10\n")
+    file.chmod(0o640)
+    monkeypatch.setattr(os, "chown", refuse)  # root is never refused
+
+    config = Config.load(file)
+    config.set_many([("timeout", "33")])
+    config.rewrite()
+    assert (file.read_text(), stat.S_IMODE(file.stat().st_mode)) == ("timeout 33\n", 0o600)

@@ -59,7 +59,7 @@ def test_a_node_writes_its_files(tmp_path):
             "FT.CREATE i SCHEMA t TEXT",
         ):
             assert wire.call(*words.encode().split()) == b"+OK\r\n"
-        assert wire.call(b"CONFIG", b"REWRITE").startswith(b"-ERR" if os.geteuid() == 0 else b"+OK")
+        assert wire.call(b"CONFIG", b"REWRITE") == b"+OK\r\n"
         assert wire.call(b"WAITAOF", b"1", b"0", b"0") == b"*2\r\n:1\r\n:0\r\n"
 
 
