@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -39,6 +39,7 @@ from deploy.local.companion import Companion
 from deploy.local.life import Stage
 from deploy.local.shared_settings import is_drop_in
 from node.config.config import Config
+from node.config.file_access import access_of
 from router.dump.history import DataHistory, read_history, write_history
 from router.dump.kept_copies import kept_copies
 from router.dump.locks import DumpLocks, Lock
@@ -47,7 +48,6 @@ from router.dump.record import (
     OWN_FOLDER,
     RECORD_FILE,
     DumpRecord,
-    access_of,
     cannot_write_dump,
     read_dump_record,
     stamp_of,
@@ -61,6 +61,8 @@ if TYPE_CHECKING:
     from deploy.local.record import ClusterRecord
     from deploy.local.report import Reporter
     from deploy.local.wanted_cluster import UpOptions
+
+WANTED_FILE: Final = "dump-path.wanted"
 
 
 class DumpAtStart(Companion):
@@ -95,7 +97,8 @@ class DumpAtStart(Companion):
         history = DataHistory() if origin is Stage.CREATING else read_history(plan.directory)
         self._had_dump = history.has_dump
         self._has_dump = self._had_dump if options.has_dump is None else options.has_dump
-        self._wants_path = history.keeps_path or self._record.keeps_path  # even if the dump is not there
+        self._holds_path = history.keeps_path or self._record.keeps_path  # also while there is no dump
+        self._wants_path = self._holds_path or (plan.directory / WANTED_FILE).exists()
         self._aside: SettingAside | None = None
         self._first_dump_due = trio.Event()
         self._first_dump_ended = trio.Event()
@@ -169,7 +172,8 @@ class DumpAtStart(Companion):
         before = last_place(self._options, self._stored, redis_path, self._name)
 
         self._wants_path = self._is_path_wanted(redis_path, redis)
-        keeps_path = self._wants_path and self._has_dump and not self._must_wait(before, redis_path, redis)
+        self._holds_path = self._wants_path and not self._must_wait(redis_path, redis)
+        keeps_path = self._holds_path and self._has_dump
         record = replace(before, name=self._name, redis_path=redis_path, keeps_path=keeps_path, loading="")
         has_moved = record.path(self._directory) != before.path(self._directory)
         if keeps_path:
@@ -194,12 +198,12 @@ class DumpAtStart(Companion):
             return is_path_wanted(redis_path, redis)
         return self._wants_path
 
-    def _must_wait(self, before: DumpRecord, redis_path: str, redis: Config | None) -> bool:
+    def _must_wait(self, redis_path: str, redis: Config | None) -> bool:
         """Whether another may own Redis's path. A dump that is there, or is ordered there, does not wait."""
-        if self._options.keeps_dump_path or (before.keeps_path and self._origin is not Stage.CREATING):
+        if self._options.keeps_dump_path or (self._holds_path and self._origin is not Stage.CREATING):
             return False
-        if redis is None:
-            return self._had_dump
+        if redis is None or not self._has_dump:
+            return True
 
         # At another port, we are a trial: Redis may start again, and so may a second drop-in.
         if self._plan.router_port not in (redis.integer("port"), redis.integer("tls-port")):
@@ -232,6 +236,7 @@ class DumpAtStart(Companion):
 
         try:
             write_history(self._directory, self._history())
+            self._mark_wish()
         except OSError as error:  # a full disk must not keep the data from its readers
             notes.append(f"warning: cannot write in {self._directory}: {error.strerror}")
         notes += self._tidy()
@@ -268,7 +273,14 @@ class DumpAtStart(Companion):
 
     def _history(self) -> DataHistory:
         history = read_history(self._directory) if self._origin is Stage.ADOPTING else self.data.history()
-        return replace(history, has_dump=self._has_dump, keeps_path=self._wants_path)
+        return replace(history, has_dump=self._has_dump, keeps_path=self._holds_path)
+
+    def _mark_wish(self) -> None:
+        """It has a file of its own, because 0.12 takes the path in the records without waiting."""
+        if self._wants_path and not self._holds_path:
+            (self._directory / WANTED_FILE).touch()
+        else:
+            (self._directory / WANTED_FILE).unlink(missing_ok=True)
 
     def _tidy(self) -> list[str]:
         """Removes surplus copies, and a dump that no longer changes: a job must not copy old data."""

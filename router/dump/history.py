@@ -28,7 +28,7 @@ class DataHistory:
         first_restore: the `--restore` of the command that has made the cluster.
         restored: the digests of the backups that `--restore` has loaded, by their names; '' if unknown.
         has_dump: False after `--no-dump`.
-        keeps_path: the dump belongs at Redis's path, also while there is none or that Redis has not retired.
+        keeps_path: the dump belongs at Redis's path, also while there is none.
     """
 
     dumped: Position = field(default_factory=dict)

@@ -16,7 +16,7 @@ from trio.testing import wait_all_tasks_blocked
 from client.errors import Failed
 from client.ports import free_port
 from deploy.backups import dump_at_start, start_data
-from deploy.backups.dump_at_start import DumpAtStart
+from deploy.backups.dump_at_start import WANTED_FILE, DumpAtStart
 from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dump
 from deploy.backups.start_data import for_new_drop_in
 from deploy.local.drop_in import preset_beside
@@ -635,7 +635,7 @@ async def test_a_server_at_the_port_of_redis_keeps_its_file(new, nursery, settin
     _, address = await start_node(nursery, new.home, f"dir={new.home}", *settings)
     new.port = address.port
     await trio.to_thread.run_sync(new.start, Stage.CREATING)
-    assert (new.record.keeps_path, read_history(new.directory).keeps_path) == (keeps_path, True)
+    assert (new.record.keeps_path, (new.directory / WANTED_FILE).exists()) == (keeps_path, not keeps_path)
 
 
 @pytest.mark.parametrize("wish", [None, True])
@@ -643,6 +643,14 @@ def test_a_trial_at_another_port_leaves_the_path_to_a_redis_that_may_return(new,
     new.put(new.dump, rdb("move"))
     start = new.start(Stage.CREATING, new.port + 1, keeps_dump_path=wish)
     assert (new.record.keeps_path, start.data.choice.load.path) == (bool(wish), new.dump)
+    assert read_history(new.directory).keeps_path == bool(wish)  # 0.12 would take the path at once
+    assert (new.directory / WANTED_FILE).exists() != bool(wish)
+
+
+def test_a_dump_returns_to_its_path_after_a_time_without_one(drop_in):
+    drop_in.start(router_port=drop_in.port + 1, has_dump=False)
+    drop_in.start(router_port=drop_in.port + 1, has_dump=True)
+    assert drop_in.record.keeps_path
 
 
 @pytest.mark.parametrize("wish", [None, True])
@@ -664,7 +672,7 @@ def test_a_dump_that_waits_moves_when_the_drop_in_has_the_port_of_redis(tmp_path
     assert not drop_in.record.keeps_path  # its owner has chosen that
     assert drop_in.dump.exists()
 
-    write_history(drop_in.directory, replace(read_history(drop_in.directory), keeps_path=True))
+    (drop_in.directory / WANTED_FILE).touch()
     drop_in.start(router_port=drop_in.port + 1)
     assert not drop_in.record.keeps_path
 
