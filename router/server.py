@@ -275,6 +275,7 @@ class Router:
 
         def announce(session: Session, _args: list[bytes]) -> Reply:
             self.proxy.loading.note_restore(session, is_running=True)
+            session.may_idle = True
             return OK
 
         if spec.name == "backup|announce":

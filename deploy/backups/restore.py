@@ -10,6 +10,7 @@ wait       until the replicas and the files have the data
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -24,7 +25,7 @@ from client.inspection.node_view import NodeView
 from client.resp import as_bytes, encode_command
 from client.text import many
 from client.topology import Address
-from deploy.backups.announcing import Announcement, announcing
+from deploy.backups.announcing import Announcement
 from deploy.backups.backup import Members, find_primaries
 from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum
@@ -254,7 +255,7 @@ async def _fill_copies(
     members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, *, explains: bool = False
 ) -> None:
     """Fills the primaries, and waits for the replicas and the files. `explains`: see `_replace`."""
-    async with announcing() as news:
+    with closing(Announcement()) as news:
         filled = await (_replace if explains else _fill)(members, source, reporter, order, news)
         await _until_whole(members, filled, source, reporter)
 

@@ -155,6 +155,7 @@ class Backups:
             raise CommandError("TRYAGAIN no snapshot can begin just now: their numbers are being reset")
         self._end(self._session)
         self._session = session
+        session.may_idle = True
         self._outgoing = ShardDump(
             self._take_snapshot,
             self._clock_ms(),
@@ -304,6 +305,7 @@ class Backups:
         status, data = self.check_restore(session, order), self._replication.data
         self._end(self._session)
         self._session, self._place = session, self._current_place()
+        session.may_idle = True
         slots = slot_set(self._place.ranges)
         chosen = None if len(slots) == SLOT_COUNT else sorted(slots)
         self._woken.set()
@@ -323,6 +325,7 @@ class Backups:
     def announce(self, session: Session) -> Reply:
         """BACKUP ANNOUNCE: a replica's clients get LOADING until it has the restored data."""
         self._announcers.add(session)
+        session.may_idle = True
         self._replication.data.note_restore(is_awaited=True)
         return OK
 

@@ -57,6 +57,7 @@ cdef class Session(Blocking):
     cdef public bytes library_version
     cdef public bint no_evict
     cdef public bint no_touch
+    cdef public bint may_idle  # it holds a backup or a restore, which other shards may keep waiting
     cdef readonly int64_t created_ms  # monotonic
     cdef readonly int64_t active_ms  # monotonic time of the last command or network traffic
     cdef readonly int64_t input_bytes

@@ -49,6 +49,7 @@ class Session:
     waits_for_limit: bool
     no_evict: bool
     no_touch: bool
+    may_idle: bool
     import_source: bool
     redirect: Callable[[Session, bool], bytes | None] | None
     created_ms: int

@@ -165,6 +165,7 @@ cdef int _close_idle(Pump pump) except -1:
             and session not in pump._withheld
             and not session.in_ready  # it was just woken, and its reply is pending
             and is_client(session)
+            and not session.may_idle
             and not pump.may_idle(session)
         ):
             pump.close(session, "idle for longer than the parameter timeout allows")
