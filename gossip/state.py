@@ -172,7 +172,7 @@ def replace_file(path: Path, content: bytes, *, beside: Path | None = None) -> N
     replaced = beside.with_suffix(".old")
     if beside.exists() and beside.stat().st_nlink > 1:  # after a crash it may be a link to `path`
         beside.unlink()
-    descriptor = _open_private(beside)
+    descriptor = _open_private(beside, path)
     try:
         view = memoryview(content)
         while view:
@@ -193,28 +193,30 @@ def replace_file(path: Path, content: bytes, *, beside: Path | None = None) -> N
 
     spare_bytes = (len(content) // SPARE_BYTES + 2) * SPARE_BYTES
     try:
-        _reserve(beside, spare_bytes)
+        _reserve(beside, path, spare_bytes)
         replaced.unlink(missing_ok=True)
     except OSError:
         with contextlib.suppress(OSError):  # no space to reserve; the next write reports a full disk
             os.replace(replaced, beside)
-            _reserve(beside, spare_bytes)
+            _reserve(beside, path, spare_bytes)
 
 
-def _reserve(path: Path, size_bytes: int) -> None:
-    descriptor = _open_private(path)
+def _reserve(path: Path, replaced: Path, size_bytes: int) -> None:
+    descriptor = _open_private(path, replaced)
     try:
         os.posix_fallocate(descriptor, 0, size_bytes)
     finally:
         os.close(descriptor)
 
 
-def _open_private(path: Path) -> int:
+def _open_private(path: Path, replaced: Path) -> int:
     """Opens a file for writing that only its owner may read: the state holds digests of passwords."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
     # A temporary file that an older version left would otherwise keep its open mode.
     with contextlib.suppress(OSError):  # a volume without modes, or with another owner
         os.fchmod(descriptor, 0o600)
+        if os.geteuid() == 0 and (user := replaced.stat().st_uid) != 0:  # or root would lock that user out
+            os.fchown(descriptor, user, -1)
     return descriptor
 
 

@@ -117,8 +117,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         if replicas:
             screen.note("--replicas is ignored, because memcached nodes have none")
         with scaling_alone(target):
-            scale_nodes(target, shards, screen, dry_run=dry_run, ending=options.ending)
-        return 0
+            return scale_nodes(target, shards, screen, dry_run=dry_run, ending=options.ending)
     steps = partial(scale, target, shards, replicas, screen, dry_run=dry_run, ending=options.ending)
     return trio.run(until_interrupted, steps)
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final, TypeAlias
 
-import trio
-
 from client.call import connect
 from client.connection import NoAnswer
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
+from deploy.following.side import for_each
 from node.engine.requests.reply import POLL_NAME
 from node.recorders.audit_log import REFUSED, Entry
 
@@ -40,10 +39,7 @@ async def collect(members: Views) -> tuple[list[Line], list[str]]:
         for entry in filter(None, map(_read_entry, reply if isinstance(reply, list) else ())):
             lines.append((str(view.address), view.role == "router", entry))
 
-    async with trio.open_nursery() as nursery:
-        for each in members.values():
-            if isinstance(each, NodeView):
-                nursery.start_soon(ask, each)
+    await for_each((each for each in members.values() if isinstance(each, NodeView)), ask)
     return lines, sorted(failures)
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -243,8 +244,10 @@ def scalable(directory: Path) -> ClusterRecord:
 @contextlib.contextmanager
 def scaling_alone(directory: Path) -> Iterator[None]:
     """Locks the cluster for one scale or restart command. Raises Failed if another holds the lock."""
-    existing_record(directory)  # no other directory gets the file
-    with (directory / "scale.lock").open("w") as lock:
+    existing_record(directory)  # its error names the remedy
+    with contextlib.ExitStack() as stack:
+        lock = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)  # a file that root makes would shut others out
+        stack.callback(os.close, lock)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

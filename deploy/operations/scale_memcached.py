@@ -26,7 +26,7 @@ from gossip.shape import Shape
 from node.backups.primaries import first_failure
 
 if TYPE_CHECKING:
-    from deploy.local.report import Reporter
+    from deploy.local.report import InteractiveReporter
 
 POLL_INTERVAL_S: Final = 0.05
 START_S: Final = 45.0  # time for new nodes to answer
@@ -34,9 +34,9 @@ HEARD_S: Final = 1.0  # delay between delisting a node and stopping it, for requ
 
 
 def scale_nodes(
-    directory: Path, count: int | None, reporter: Reporter, *, dry_run: bool, ending: Sequence[int] = ()
-) -> None:
-    """Returns when there are `count` nodes. Raises Failed.
+    directory: Path, count: int | None, reporter: InteractiveReporter, *, dry_run: bool, ending: Sequence[int]
+) -> int:
+    """Returns 0 when there are `count` nodes. Raises Failed.
 
     Args:
         count: None keeps the current number.
@@ -51,7 +51,7 @@ def scale_nodes(
     supervised_record(directory)
     if wanted == len(ports):
         reporter.note(f"there are {wanted} nodes already")
-        return
+        return 0
     enter_own(directory, record.settings)
     if wanted < len(ports):
         then = _fewer(ports, wanted, ending)
@@ -61,9 +61,12 @@ def scale_nodes(
     changed = sorted({*ports} ^ {*then})
     verb = "start" if wanted > len(ports) else "stop and lose their data"
     reporter.note(f"to {wanted} nodes: {', '.join(f'node-{port}' for port in changed)} {verb}")
+    if wanted < len(ports) and not reporter.goes_on(destroys=True):
+        return 1
     if not dry_run:
         trio.run(_change, plan, then)
         reporter.note(f"there are {wanted} nodes")
+    return 0
 
 
 def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int, ...]:

@@ -25,6 +25,7 @@ from client.settings import (
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
+from deploy.following.side import for_each
 from deploy.local.orders import order
 from node.config.cluster_parameters import shared_parameter, shared_values
 from node.config.config import SetError, describe_unknown
@@ -65,10 +66,7 @@ async def read_settings(members: Views, names: Sequence[str]) -> tuple[dict[str,
         except Failed as error:
             silent[str(view.address)] = str(error)
 
-    async with trio.open_nursery() as nursery:
-        for each in members.values():
-            if isinstance(each, NodeView):
-                nursery.start_soon(ask, each)
+    await for_each((each for each in members.values() if isinstance(each, NodeView)), ask)
     found = {name: Setting(decided.get(name), _by_value(name, present)) for name in names or sorted(decided)}
     return found, silent
 
@@ -127,13 +125,10 @@ async def directory_with_conf(members: Views) -> Path | None:
     views = [each for each in members.values() if isinstance(each, NodeView) and each.cluster]
     if router := next((each for each in views if REDIS_CONF in each.info), None):
         return Path((await values_at(router, "dir"))["dir"]).parent
-    if not views or any(each.role == "router" for each in views):
+    if not views or not all(each.number("grapevine_local_drop_in") for each in views):  # only nodes say so
         return None
 
-    values = await values_at(views[0], "dir", "router-hide-cluster")  # only a router tells of the file
-    if values.get("router-hide-cluster") != "yes":
-        return None
-    own = Path(values["dir"])
+    own = Path((await values_at(views[0], "dir"))["dir"])
     is_visible = await trio.to_thread.run_sync(os.path.isdir, own)
     return None if is_visible and read_conf_record(own.parent) is None else own.parent
 

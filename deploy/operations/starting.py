@@ -111,19 +111,18 @@ def up(options: UpOptions, reporter: InteractiveReporter, *, detach: bool) -> in
     ready.
     """
     hide_typed_secrets()
-    if not reporter.accepts(_check_before_start(options)):
+    for finding in _check_before_start(options, options.file_settings):
+        reporter.warn(str(finding))  # no question, because a service must start from its file as Redis does
+    if not reporter.accepts(_check_before_start(options, options.typed_settings)):
         return 1
     if detach and not options.dry_run:
         return run_detached(options.directory, partial(_launch, options), reporter)
     return _launch(options, reporter)
 
 
-def _check_before_start(options: UpOptions) -> list[Finding]:
-    """What can be said of --set before the cluster runs. `_confirm` names the rest.
-
-    The lines of a file need no answer, because a service must start from them as Redis does.
-    """
-    values = canonical(options.typed_settings)
+def _check_before_start(options: UpOptions, settings: Sequence[str]) -> list[Finding]:
+    """What can be said of these settings before the cluster runs. `_confirm` names the rest."""
+    values = canonical(settings)
     findings = check_values(values)
     with contextlib.suppress(Failed, OSError):  # the start reports it
         if "maxmemory" in values and (record := read_record(options.directory)) is not None:

@@ -21,7 +21,7 @@ def read_json_record(path: Path, make: Callable[..., Record], number: int, remed
         if fields.pop("format") != number:
             raise ValueError("another version of Grapevine wrote it")
         return make(**fields)
-    except FileNotFoundError:
+    except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
         raise Failed(f"cannot read {path}: {error.strerror}") from None

@@ -366,6 +366,7 @@ class Persistence(DataFiles):
             ("grapevine_disk_failure", self.failure),
             ("grapevine_rdb_save_due", self.is_save_due),
             ("grapevine_rdb_has_rules", bool(self._rules)),
+            ("grapevine_local_drop_in", self._is_drop_in),
             ("grapevine_given_up_copy", self._given_up),
             ("grapevine_aof_dropped_bytes", stored.dropped_bytes),
             ("grapevine_shutdown", "saving" if self._ending else "refused" if self._refused_to_end else "no"),

@@ -120,7 +120,7 @@ def test_nodes_come_and_go(tmp_path: Path) -> None:
         assert started.returncode == 0, started.stdout + started.stderr
         seen = told_nodes(port)
         for count in (4, 1):
-            scaled = grapevine("scale", "--nodes", str(count), "--dir", str(directory))
+            scaled = grapevine("scale", "--yes", "--nodes", str(count), "--dir", str(directory))
             assert scaled.returncode == 0, scaled.stdout + scaled.stderr
             nodes = told_nodes(port)
             assert nodes == [("127.0.0.1", port + number) for number in range(count)]

@@ -46,3 +46,6 @@ def test_a_service_starts_from_its_file_whatever_that_says(tmp_path):
 
     with launched(tmp_path / "cluster", *words) as said:
         assert "add --yes" not in said
+
+    unasked = grapevine("up", "--dry-run", "--dir", str(tmp_path / "cluster"), *words)
+    assert (unasked.returncode, "in bytes" in unasked.stderr) == (0, True)

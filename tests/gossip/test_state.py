@@ -21,6 +21,7 @@ from gossip.state import (
     StateError,
     decode_state,
     encode_state,
+    replace_file,
 )
 
 STATE = {"member_id": "a" * 40, "incarnation": 7, "decided": {"slots": (3, ((0, 16383, "s"),))}, "none": None}
@@ -253,3 +254,14 @@ def test_unusable_directory_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
     with pytest.raises(StateError, match=r"cannot use the directory .*file/below"):
         StateDirectory(tmp_path / "file" / "below")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_file_that_root_replaces_stays_with_its_user(tmp_path):
+    path = tmp_path / "record.json"
+    path.write_bytes(b"old")
+    os.chown(path, 12, 34)
+
+    for content in (b"new", b"newer"):
+        replace_file(path, content)
+        assert {each.stat().st_uid for each in tmp_path.iterdir()} == {12}

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from pathlib import Path
 
+from client.errors import Failed
 from client.login import MEMBER_USER, Login, log_in_as
 from deploy.local.access.password import read_password, shared_config
 from deploy.local.access.tls_files import speak_as_in
@@ -30,7 +31,7 @@ def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
     config = shared_config(directory, settings)
     try:
         speak_as_in(directory, config)
-    except ValueError as error:
+    except (ValueError, Failed) as error:
         raise ConfigError(str(error)) from None
 
     if _keeps_login:

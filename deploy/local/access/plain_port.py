@@ -6,13 +6,14 @@ from pathlib import Path
 
 import trio
 
+from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.tls import present_tls
 from client.topology import Address, is_loopback
 from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import read_drop_in_tls, speak_as_in
 from deploy.local.ports import cluster_directory
-from deploy.local.record import RecordError, existing_record
+from deploy.local.record import existing_record
 from node.config.config import ConfigError
 
 
@@ -32,7 +33,7 @@ def past_plain_port(address: Address, directory: Path | None) -> Address:
 
         record = existing_record(directory)
         speak_as_in(directory, shared_config(directory, record.settings))
-    except (RecordError, ConfigError, OSError, ValueError):
+    except (Failed, ConfigError, OSError, ValueError):
         return address
     return Address(address.host, record.router_port)
 

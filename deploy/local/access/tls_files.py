@@ -14,15 +14,13 @@ of a redis.conf (owner_tls.py) shows its owner's certificate in place of node.cr
 
 from __future__ import annotations
 
-import json
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.ports import BUS_OFFSET
 from client.tls import as_member, speak_tls, trusting
-from node.config.config import ConfigError
-from node.config.config_file import replace_file
+from node.config.json_record import read_json_record, write_json_record
 from node.config.tls_parameters import MEMBER_FILE
 
 if TYPE_CHECKING:
@@ -68,19 +66,8 @@ def _drop_in_file(directory: Path) -> Path:
 
 
 def read_drop_in_tls(directory: Path) -> DropInTls | None:
-    """None unless the cluster follows a file with a tls-port. Raises ConfigError."""
-    file = _drop_in_file(directory)
-    try:
-        fields = json.loads(file.read_bytes())
-        if fields["format"] != DROP_IN_FORMAT:
-            raise ValueError("another version of Grapevine wrote it")
-        return DropInTls(int(fields["plain_port"]), bool(fields["has_member_file"]))
-    except (FileNotFoundError, NotADirectoryError):
-        return None
-    except OSError as error:
-        raise ConfigError(f"cannot read {file}: {error.strerror}") from None
-    except (ValueError, KeyError, TypeError) as error:
-        raise ConfigError(f"{file} is damaged ({error}): remove it, and start again with --config") from None
+    """None unless the cluster follows a file with a tls-port. Raises Failed."""
+    return read_json_record(_drop_in_file(directory), DropInTls, DROP_IN_FORMAT, "start again with --config")
 
 
 def write_drop_in_tls(directory: Path, tls: DropInTls | None) -> None:
@@ -88,7 +75,7 @@ def write_drop_in_tls(directory: Path, tls: DropInTls | None) -> None:
     if tls is None:
         _drop_in_file(directory).unlink(missing_ok=True)
     else:
-        replace_file(_drop_in_file(directory), json.dumps({"format": DROP_IN_FORMAT, **asdict(tls)}).encode())
+        write_json_record(_drop_in_file(directory), tls, DROP_IN_FORMAT)
 
 
 def speak_as_in(directory: Path, config: Config) -> None:
@@ -100,7 +87,7 @@ def speak_as_in(directory: Path, config: Config) -> None:
     Args:
         config: the cluster's parameters, which may name other files than the generated ones.
     Raises:
-        ValueError, ConfigError: the file of the CA or of the members cannot be used.
+        ValueError, Failed: the file of the CA or of the members cannot be used.
     """
     if not ca_file(directory).exists():
         return

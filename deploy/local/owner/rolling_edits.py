@@ -12,7 +12,7 @@ from deploy.local.owner.followed_conf import read_lines, recorded_lines
 from deploy.local.owner.hiding import RUNNING, hiding_warnings
 from deploy.local.owner.overrides import mark_lasting
 from deploy.local.plan import ClusterPlan
-from deploy.local.shared_settings import by_key, settings_of
+from deploy.local.shared_settings import by_key, key_of, settings_of
 from node.config.config import Config
 from router.conf_record import ConfRecord, read_conf_record, write_conf_record
 
@@ -31,7 +31,7 @@ class RollingEdits:
     ) -> None:
         """`typed`: the settings of --set. Raises ConfigError or Failed."""
         self._directory = plan.directory
-        self._record = record = read_conf_record(plan.directory)
+        self._record = self._found = record = read_conf_record(plan.directory)
         config = Config.load(file, typed if file else ())
         self.remaining = plan.settings
         self.lines = settings_of(config)
@@ -72,6 +72,15 @@ class RollingEdits:
 
     def remember(self) -> None:
         """Call it when the processes have restarted. Raises OSError or Failed."""
-        if self._record is not None:
-            mark_lasting(self._directory, self.keys)
-            write_conf_record(self._directory, self._record)
+        now = read_conf_record(self._directory)
+        if self._record is None or self._found is None or now is None:
+            return
+
+        # A CONFIG REWRITE during the restart is newer than the lines that we have read.
+        newer = {key for key, _ in by_key(now.settings).items() ^ by_key(self._found.settings).items()}
+        settings = [each for each in self._record.settings if key_of(each) not in newer]
+        settings += [each for each in now.settings if key_of(each) in newer]
+        rewritten = self._record.rewritten | dict(now.rewritten.items() - self._found.rewritten.items())
+
+        mark_lasting(self._directory, self.keys)
+        write_conf_record(self._directory, replace(self._record, settings=settings, rewritten=rewritten))

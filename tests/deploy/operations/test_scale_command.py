@@ -17,7 +17,7 @@ from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify
 from deploy.local.record import ClusterRecord, read_record, write_record
 from deploy.local.reshaping import shape_of
-from deploy.operations.scale_local import _Scaling, ports_for_new_nodes, resize
+from deploy.operations.scale_local import _Scaling, ports_for_new_nodes, resize, scaling_alone
 from deploy.operations.scale_memcached import _announce_nodes
 from gossip.shape import Shape
 from tests.cluster.local import grapevine, running_cluster
@@ -125,10 +125,17 @@ def test_an_option_that_cannot_apply_is_reported(tmp_path, capsys, monkeypatch, 
     assert text.format(port=port) in "".join(capsys.readouterr())
 
 
-def test_a_lock_that_cannot_be_opened_is_reported(tmp_path, capsys):
-    (tmp_path / "scale.lock").mkdir()
-    assert main(memcached_record(tmp_path, free_ports(2)[0])) == 1
-    assert "scale.lock" in capsys.readouterr().err
+def test_only_one_command_scales_at_a_time(tmp_path, capsys):
+    words = memcached_record(tmp_path, free_ports(2)[0])
+    with scaling_alone(tmp_path):
+        assert main(words) == 1
+    assert "being scaled already" in capsys.readouterr().err
+
+
+def test_no_memcached_node_loses_its_items_without_an_answer(tmp_path, capsys):
+    memcached_record(tmp_path, free_ports(2)[0])
+    assert main(["scale", "--nodes", "1", "--dir", str(tmp_path)]) == 1
+    assert "--yes" in capsys.readouterr().err
 
 
 async def test_a_node_that_rejects_the_list_of_nodes_is_named(nursery, tmp_path):
