@@ -95,7 +95,7 @@ def main() -> int:
             try:
                 verdicts = run_module(copy, module, targets[module], selection, options.jobs, left_s)
             except RunFailed as error:
-                print(f"{module}: mutmut failed:\n{error}", flush=True)
+                print(f"{module}: the run failed:\n{error}", flush=True)
                 failed = True
                 continue
             for mutant, verdict in sorted(verdicts.items(), key=lambda each: each[0].line):
@@ -114,7 +114,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # also ends mutmut and deletes the copy
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # also ends the tests and deletes the copy
     try:
         sys.exit(main())
     except KeyboardInterrupt:
