@@ -2,12 +2,17 @@
 
 import errno
 import os
+from contextlib import nullcontext
 from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
 
 from client.errors import Failed
+from node.engine.data.hidden_databases import ARRIVING
+from node.engine.data.keyspace import Keyspace
+from node.engine.data.rdb import SLOTS_ARRIVING, SnapshotWriter
+from node.replication.history import StreamPosition
 from node.snapshots.disk import Files, FreshFile
 from router.dump import record as record_module
 from router.dump import room
@@ -16,7 +21,7 @@ from router.dump.history import DataHistory, read_history, write_history
 from router.dump.node_files import find_node_files
 from router.dump.record import cannot_write_dump, install, read_dump_record, stamp_of
 from router.dump.replacing import give_way, pass_other_file
-from tests.support.dump_files import FILES, NAME, DropInFiles, fetched_rdb, point, rdb
+from tests.support.dump_files import FILES, HISTORY, NAME, DropInFiles, fetched_rdb, point, rdb
 
 
 @pytest.fixture
@@ -71,6 +76,7 @@ async def test_lastsave_is_the_time_of_the_oldest_shard_and_never_goes_back(drop
         await drop_in.write_dump(shards=2)
         assert (drop_in.record.saved_s, drop_in.record.saves) == (after_s, 0)
         assert isinstance(drop_in.record.saved_s, int)
+        assert drop_in.record.took_s < 1000
 
 
 @pytest.mark.parametrize(("key", "shards", "error"), [("b", 3, Failed), ("a", 2, SlotsMoving)])
@@ -80,6 +86,22 @@ async def test_a_part_of_the_data_never_becomes_the_dump(dumped, key, shards, er
     with pytest.raises(error):
         await dumped.write_dump(shards)
     assert (dumps(dumped), dumped.record) == ({"": "monday"}, before)
+
+
+@pytest.mark.parametrize(("key", "is_served"), [("a", True), ("b", False)])
+async def test_a_slot_that_is_arriving_must_be_served_in_another_file(dumped, key, is_served):
+    keyspace = Keyspace(cluster=True, hidden=2, clock_ms=0)
+    keyspace.set(ARRIVING, key.encode(), b"<arriving>")
+    facts = StreamPosition(HISTORY, 5, 0, "b", 1).facts() | {SLOTS_ARRIVING: b"1"}
+    with SnapshotWriter(keyspace, facts, limit_bytes=1 << 20) as writer:
+        while writer.step(1 << 20):
+            pass
+        dumped.put(dumped.snapshot(7001), writer.take())
+
+    dumped.save("tuesday", 20)
+    with nullcontext() if is_served else pytest.raises(SlotsMoving):
+        await dumped.write_dump(shards=2)
+    assert dumps(dumped) == {"": "tuesday" if is_served else "monday"}
 
 
 @pytest.mark.parametrize(
@@ -273,6 +295,15 @@ async def test_without_room_for_the_first_dump_no_job_finds_old_data(drop_in, mo
     record = drop_in.record
     assert (record.own, record.original, record.failures, "no room" in record.trouble) == ((), None, 0, True)
     assert read_history(drop_in.directory) == DataHistory()
+
+
+async def test_a_dump_elsewhere_that_is_left_out_does_not_forget_the_file_of_redis(tmp_path, monkeypatch):
+    drop_in = DropInFiles(tmp_path, keeps_path=False)
+    drop_in.save("monday", 10)
+    drop_in.change_record(original=(original := stamp_of(drop_in.snapshot())))
+    leave_free(monkeypatch, 0)
+    await drop_in.write_dump()
+    assert drop_in.record.original == original
 
 
 @pytest.mark.parametrize("do_nodes_run", [True, False])
