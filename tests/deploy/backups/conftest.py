@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import os
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -10,6 +12,14 @@ import pytest
 from gossip.slots import slot_of
 from node.backups.manifest import Manifest, ShardFile
 from tests.deploy.backups.parts import HALVES, partial, snapshot
+
+
+@pytest.fixture
+def descriptors_are_closed() -> Iterator[None]:
+    """The manager makes and reads backups for months."""
+    before = os.listdir("/proc/self/fd")
+    yield
+    assert len(os.listdir("/proc/self/fd")) <= len(before)
 
 
 @pytest.fixture

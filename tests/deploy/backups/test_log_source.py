@@ -3,18 +3,36 @@
 from __future__ import annotations
 
 import socket
+import tempfile
+from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
+from typing import BinaryIO
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+import trio
 
-from client.errors import Failed
+from client.errors import Failed, NotYet
 from client.ports import free_port
 from client.resp import encode_command
-from deploy.backups.backup_files import files_with
-from deploy.backups.log_source import copy_log, open_source
+from deploy.backups import log_source
+from deploy.backups.backup_files import BackupSource, files_with, find_source
+from deploy.backups.decoding import read_aux
+from deploy.backups.log_source import PartlyRestored, copy_log, open_source
+from deploy.backups.verify import read_through
+from deploy.container import PROCESS_BYTES
+from node.backups.primaries import Primary
+from node.backups.saved_layout import NAMES_FIELD, STORED_NAMES
+from node.config.config import Config
+from node.config.s3_url import S3Url
+from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder
-from tests.deploy.backups.parts import Progress
+from node.persistence.file_keys import MAGIC
+from node.persistence.loading import LoadError
+from node.server import Node
+from tests.deploy.backups.parts import Progress, key_file, seal, snapshot
 
 LINES = "file appendonly.aof.1.incr.aof seq 1 type i\nfile appendonly.aof.2.incr.aof seq 2 type i\n"
 
@@ -99,3 +117,179 @@ def damaged(log: Path) -> Path:
         encode_command(b"SET", b"a", b"1") + b"dear diary\r\n" * 9
     )
     return log
+
+
+@pytest.mark.usefixtures("descriptors_are_closed")
+def test_a_stamp_may_span_two_pieces(log: Path, tmp_path: Path, monkeypatch) -> None:
+    whole = (log / "appendonly.aof.1.incr.aof").read_bytes()
+    for piece_bytes in (1, 7, 40, 64):
+        monkeypatch.setattr(log_source, "READ_BYTES", piece_bytes)
+        copy_log(log, copy := tmp_path / str(piece_bytes), 1009, files_with(""))
+        assert (copy / "appendonly.aof.1.incr.aof").read_bytes() == whole[: whole.index(b"#TS:1010")]
+        assert not (copy / "appendonly.aof.2.incr.aof").exists()
+
+
+def test_a_moment_is_refused_for_a_snapshot(log: Path, saved: Path) -> None:
+    for paths in ([saved], [S3Url("bucket")], [log, saved / "shard-1.rdb"]):
+        with pytest.raises(Failed, match="--until needs a log"), open_source(paths, 1010, Progress()):
+            pass
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "text"),
+    [("manifest", "nonsense", "appendonly.aof.manifest: "), ("2.incr.aof", None, "cannot copy")],
+)
+def test_a_log_that_lacks_a_part_is_refused(log: Path, name: str, content: str | None, text: str) -> None:
+    (log / f"appendonly.aof.{name}").unlink()
+    if content:
+        (log / f"appendonly.aof.{name}").write_text(content)
+    with pytest.raises(Failed, match=text), open_source([log], None, Progress()):
+        pass
+
+
+# ---- with the temporary node in the test's process, which starts it in a tenth of the time
+
+
+class NodeTask:
+    """Stands in for the process of `grapevine node`."""
+
+    returncode = None
+
+    def __init__(self, words: list[str], output: BinaryIO) -> None:
+        self._output = Path(output.name)
+        conf, *options = words[words.index("node") + 1 :]
+        pairs = zip(options[::2], options[1::2], strict=True)
+        settings = [value if name == "--set" else f"{name[2:]}={value}" for name, value in pairs]
+        self._node = Node(Config.load(Path(conf), settings))
+        self._running, self._ended = trio.CancelScope(), trio.Event()
+        self.terminate, self.wait = self._running.cancel, self._ended.wait
+        trio.lowlevel.spawn_system_task(self._run)
+
+    async def _run(self) -> None:
+        try:
+            with self._running:
+                await self._node.run()
+        except* LoadError as errors:
+            self._output.write_text(str(errors.exceptions[0]))
+        self._node.pump.close_all()
+        self.returncode = 0
+        self._ended.set()
+
+
+@pytest.fixture
+def scratch(tmp_path: Path, monkeypatch) -> Iterator[Path]:
+    """The directory for temporary files."""
+    tasks = []
+
+    async def open_process(words: list[str], stderr: BinaryIO, **_: object) -> NodeTask:
+        tasks.append(NodeTask(words, stderr))
+        return tasks[-1]
+
+    monkeypatch.setattr(trio.lowlevel, "open_process", open_process)
+    monkeypatch.setattr(log_source, "POLL_INTERVAL_S", 0.005)
+    monkeypatch.setattr(log_source, "find_container", lambda: None)
+    monkeypatch.setattr(tempfile, "tempdir", str(folder := tmp_path / "scratch"))
+    folder.mkdir()
+    yield folder
+    assert all(each.returncode == 0 for each in tasks)
+
+
+def key_counts(source: BackupSource) -> list[int]:
+    return [read_through(each, lambda _: None).other_count for each in source.parts]
+
+
+def test_a_log_counts_with_its_base_and_beside_other_files(log: Path, saved: Path, scratch: Path) -> None:
+    (log / "base.rdb").write_bytes(snapshot([b"old"]))
+    (log / "appendonly.aof.manifest").write_text(f"file base.rdb seq 1 type b\n{LINES}")
+    (other := saved / "other.rdb").write_bytes(snapshot([b"other"]))
+    with open_source([log, other], None, Progress()) as source:
+        assert key_counts(source) == [1, 6]
+        assert NAMES_FIELD not in read_aux(source.parts[1])
+        assert not list(scratch.rglob("appendonlydir"))
+    assert not list(scratch.iterdir())
+
+
+def test_the_snapshot_of_a_log_stays_if_the_restore_may_have_replaced_that_log(
+    log: Path, scratch: Path
+) -> None:
+    with pytest.raises(Failed, match="use --from") as caught, open_source([log], 1010, Progress()):
+        raise PartlyRestored("a shard failed")
+    (kept,) = scratch.glob("*/*.rdb")
+    assert (str(caught.value).endswith(str(kept)), key_counts(find_source([kept]))) == (True, [3])
+
+
+@pytest.mark.parametrize(
+    ("damage", "text"),
+    [(b"*3\r\n", "bytes cannot be loaded"), (b"dear diary\r\n", "no command begins there")],
+)
+def test_a_damaged_log_does_not_pass_for_whole(log: Path, scratch: Path, damage: bytes, text: str) -> None:
+    with (log / "appendonly.aof.1.incr.aof").open("ab") as file:
+        file.write(damage)
+    with pytest.raises(Failed, match=text), open_source([log], None, Progress()):
+        pass
+    assert not list(scratch.iterdir())
+
+
+@pytest.mark.parametrize("stage", [ARRIVING, ARRIVED])
+def test_keys_of_slots_that_were_moving_are_left_to_their_owner(
+    log: Path, scratch: Path, monkeypatch, stage: int
+) -> None:
+    def fill(database: int) -> bytes:
+        return encode_command("SELECT", database) + encode_command("SET", "key", 1)
+
+    monkeypatch.setattr(log_source, "DATABASES", 1)
+    increments = (fill(0), b"#cluster-databases 2\r\n" + fill(1) + fill(2 * stage + 1), b"")
+    for number, content in enumerate(increments, 1):
+        (log / f"appendonly.aof.{number}.incr.aof").write_bytes(content)
+    (log / "appendonly.aof.manifest").write_text(f"{LINES}file appendonly.aof.3.incr.aof seq 3 type i\n")
+    with (
+        pytest.raises(Failed, match="slots change their owner") if stage == ARRIVED else nullcontext(),
+        open_source([log], None, Progress()) as source,
+    ):
+        assert (key_counts(source), read_aux(source.parts[0])[NAMES_FIELD]) == ([2], STORED_NAMES)
+        assert len(list(scratch.rglob("*.rdb"))) == 1
+
+
+@pytest.mark.usefixtures("scratch")
+def test_an_encrypted_log_stays_encrypted(log: Path, tmp_path: Path) -> None:
+    keys = key_file(tmp_path / "keys", "a")
+    for path in list(log.iterdir()):
+        seal(path, keys)
+    with open_source([log], 1010, Progress(), keys) as source:
+        assert (key_counts(source), source.parts[0].path.read_bytes().startswith(MAGIC)) == ([3], True)
+
+
+@pytest.mark.usefixtures("scratch")
+def test_a_node_that_is_still_loading_is_not_saved_and_must_not_fill_the_memory(
+    log: Path, monkeypatch
+) -> None:
+    async def ask(primary: Primary, *words: str, **options: float) -> object:
+        if words == ("DBSIZE",):
+            container.free_bytes -= 1
+            raise NotYet("loading")
+        return await real(primary, *words, **options)
+
+    real, container = Primary.ask, Mock(free_bytes=1)
+    monkeypatch.setattr(Primary, "ask", ask)
+    monkeypatch.setattr(log_source, "is_guest", lambda: False)
+    monkeypatch.setattr(log_source, "find_container", lambda: container)
+    monkeypatch.setattr(log_source, "PROCESS_BYTES", 0)
+    with pytest.raises(Failed, match="has no room"), open_source([log], None, Progress()):
+        pass
+    assert container.free_bytes == -1
+
+
+@pytest.mark.parametrize("is_guest", [False, True])
+def test_a_log_is_not_loaded_at_the_cost_of_the_nodes_memory(log: Path, monkeypatch, is_guest: bool) -> None:
+    (log / "base.rdb").write_bytes(bytes(100))
+    (log / "appendonly.aof.manifest").write_text(f"file base.rdb seq 1 type b\n{LINES}")
+    monkeypatch.setattr(log_source, "is_guest", lambda: is_guest)
+    monkeypatch.setattr(log_source, "_save", AsyncMock(side_effect=Failed("it begins to load")))
+    for lack_bytes, text in ((1, "has no room"), (0, "it begins to load")):
+        room_bytes = PROCESS_BYTES + 100 - lack_bytes
+        container = Mock(
+            free_bytes=room_bytes + 99 * is_guest, **{"spare_bytes.return_value": room_bytes * is_guest}
+        )
+        monkeypatch.setattr(log_source, "find_container", Mock(return_value=container))
+        with pytest.raises(Failed, match=text), open_source([log], None, Progress()):
+            pass

@@ -805,3 +805,16 @@ def test_the_first_dump_waits_for_a_router_and_does_not_replace_its_later_one(dr
 
     trio.run(race, drop_in.start())
     assert (drop_in.days(), nodes.saves) == ({NAME: "later"} | dict.fromkeys(NODE_FILES, "monday"), [])
+
+
+def test_a_start_leaves_the_running_nodes_their_room(drop_in, nodes, monkeypatch):
+    start = drop_in.start()
+    drop_in.dump.unlink()
+    monkeypatch.setattr(room, "free_bytes_at", lambda _: drop_in.snapshot().stat().st_size)
+    trio.run(until_ready, drop_in, start)
+    assert (drop_in.dump.exists(), "no room" in drop_in.record.trouble, nodes.saves) == (False, True, [])
+
+
+def test_a_lock_that_we_may_not_see_is_no_dump_to_wait_for(drop_in):
+    (drop_in.directory / LOCK_FILE).mkdir()
+    assert not is_writing_dump(drop_in.directory)

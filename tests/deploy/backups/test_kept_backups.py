@@ -1,0 +1,121 @@
+"""A backup that the nodes keep is copied whole or not at all, and outlasts the nodes that leave."""
+
+import os
+import shutil
+from dataclasses import replace
+from functools import partial
+
+import pytest
+import trio
+
+from client.errors import Failed
+from client.inspection.node_view import observe
+from client.ports import free_port
+from client.topology import Address
+from deploy.backups.backup_files import find_source
+from deploy.backups.hand_over import hand_over_backups
+from deploy.backups.kept_backups import copy, find_kept, parameter_at
+from deploy.backups.verify import verify
+from node.backups.local_backup import make_kept
+from node.persistence.file_keys import MAGIC
+from tests.deploy.backups.parts import Progress, contents, key_file
+from tests.node.follow.clusters import run, start_ours
+from tests.support.in_process import TIMEOUT_MS, call, start_node
+
+NAME = "monday"
+
+
+async def copying(address, target, name=NAME, keys=None, **options):
+    """Why it has failed, or ''."""
+    reported = Progress()
+    status = await trio.to_thread.run_sync(partial(copy, address, name, target, reported, keys, **options))
+    assert (status, len(reported.notes)) == (len(reported.failures), 1 - status)
+    return "".join(reported.failures)
+
+
+def folder_of(tmp_path, address):
+    return tmp_path / str(address.port) / "backups" / NAME
+
+
+async def start_keeping(nursery, tmp_path, *settings):
+    _, address = await start_node(nursery, tmp_path, *settings)
+    await call(address, "SET a 1")
+    await make_kept([address], NAME)
+    return address
+
+
+async def test_a_copy_has_every_part_also_after_its_node_has_handed_it_over(nursery, tmp_path):
+    staying, leaving = addresses = (await start_ours(nursery, tmp_path, 2)).addresses
+    await run(staying, "SET a 1", "SET b 1", "SET {b}c 1")
+    await make_kept(addresses, NAME)
+    assert await copying(staying, tmp_path / "first") == ""
+    assert verify([tmp_path / "first"], None, Progress()) == 0
+    parts = find_source([tmp_path / "first"]).parts
+    assert [(each.path.name, each.known.keys) for each in parts] == [("shard-1.rdb", 2), ("shard-2.rdb", 1)]
+
+    taker, giver = [await observe(each, TIMEOUT_MS) for each in addresses]
+    replica = replace(taker, id="replica", address=Address("127.0.0.1", free_port()))
+    reported = Progress()
+    await hand_over_backups([giver], [], reported)
+    await call(staying, "ACL SETUSER default -backup|adopt")
+    await hand_over_backups([giver, giver], [taker], reported)
+    assert [str(leaving) in each for each in reported.notes] == [True, True]
+    assert folder_of(tmp_path, leaving).exists()
+
+    await call(staying, "ACL SETUSER default +@all")
+    await hand_over_backups([replica, giver], [replica, taker], Progress())
+    assert not folder_of(tmp_path, leaving).exists()
+    assert await copying(leaving, tmp_path / "second") == ""
+    assert contents(tmp_path / "second") == contents(tmp_path / "first")
+
+    (folder_of(tmp_path, staying) / "shard.rdb").unlink()
+    for dry_run in (True, False):
+        assert "is incomplete" in await copying(staying, tmp_path / "third", dry_run=dry_run)
+    assert not list(tmp_path.glob("third*"))
+
+
+async def test_a_part_that_has_changed_on_its_node_is_not_copied(nursery, tmp_path):
+    node = await start_keeping(nursery, tmp_path)
+    await call(node, "SET a 2")
+    await make_kept([node], "tuesday")
+    folder = folder_of(tmp_path, node)
+    shutil.copy(folder.with_name("tuesday") / "shard.rdb", folder)
+    assert "its checksum differs" in await copying(node, tmp_path / "copy")
+    assert "there is no backup friday" in await copying(node, tmp_path / "copy", "friday")
+    assert not list(tmp_path.glob("copy*"))
+
+
+async def test_a_copy_replaces_only_the_remains_of_another(nursery, tmp_path):
+    node = await start_keeping(nursery, tmp_path)
+    assert await copying(node, tmp_path / "copy", dry_run=True) == ""
+    assert not list(tmp_path.glob("copy*"))
+
+    (tmp_path / "copy.partial").mkdir()
+    (tmp_path / "copy.partial/shard-7.rdb").touch()
+    assert await copying(node, tmp_path / "copy") == ""
+    assert sorted(os.listdir(tmp_path / "copy")) == ["manifest.json", "shard-1.rdb"]
+    for dry_run in (True, False):
+        assert "already exists" in await copying(node, tmp_path / "copy", dry_run=dry_run)
+    assert f"cannot write {tmp_path}/copy/shard-1.rdb:" in await copying(
+        node, tmp_path / "copy/shard-1.rdb/x"
+    )
+
+
+async def test_a_copy_is_encrypted_like_its_node_unless_told_otherwise(nursery, tmp_path):
+    node = await start_keeping(nursery, tmp_path, f"encryption-key-file={key_file(tmp_path / 'keys', 'a')}")
+    for name, keys in (("sealed", None), ("plain", "")):
+        assert await copying(node, tmp_path / name, keys=keys) == ""
+        assert {each.startswith(MAGIC) for each in contents(tmp_path / name).values()} == {keys is None}
+
+
+async def test_a_node_that_does_not_tell_does_not_pass_for_one_without_backups(nursery, tmp_path):
+    node = await start_keeping(nursery, tmp_path)
+    assert (list((await find_kept(node)).backups), await parameter_at(node, "hz")) == ([NAME], "10")
+    assert await parameter_at(node, "unknown") == ""
+
+    await call(node, "ACL SETUSER default -backup -config")
+    assert await parameter_at(node, "hz") == ""
+    with pytest.raises(Failed, match="cannot list the backups"):
+        await find_kept(node)
+    with pytest.raises(Failed):
+        await find_kept(Address("127.0.0.1", free_port()))
