@@ -19,6 +19,20 @@ from guard import admits
 def test_guard():
     assert admits(True, True) and not admits(True, False)
 """
+CONTEXT_MANAGER = """\
+from contextlib import contextmanager
+@contextmanager
+def admitted(name):
+    if not name:
+        print(name)
+    yield name
+"""
+TEST_OF_CONTEXT_MANAGER = """\
+from guard import admitted
+def test_guard(capsys):
+    with admitted("name") as name:
+        assert (name, capsys.readouterr().out) == ("name", "")
+"""
 SURVIVOR = "guard.py: admits: enabled and right => right"
 
 
@@ -43,6 +57,21 @@ def test_the_untested_half_of_a_guard_is_reported(project):
     status, output = run(project, "--fail-under", "90")
     assert f"survived, line 2: {SURVIVOR}\nguard.py: 2 of 3 killed" in output
     assert (status, (project / "guard.py").read_text()) == (1, GUARD)
+
+
+@pytest.mark.extended
+def test_a_context_manager_is_mutated_and_a_line_that_no_test_reaches_is_reported(project):
+    (project / "guard.py").write_text(CONTEXT_MANAGER)
+    (project / "tests/test_guard.py").write_text(TEST_OF_CONTEXT_MANAGER)
+    _, output = run(project)
+    assert "no tests, line 5: guard.py: admitted: print(name) => pass\nguard.py: 1 of 3 killed" in output
+
+
+@pytest.mark.extended
+def test_a_test_that_passes_only_once_kills_no_mutant(project):
+    (project / "tests/test_guard.py").write_text(f"runs = [1]\n{TEST}    runs.pop()\n")
+    status, output = run(project)
+    assert (status, "test_guard fails in its second run" in output) == (1, True)
 
 
 @pytest.mark.extended
@@ -75,3 +104,9 @@ def test_targets_and_accepted_survivors_exist():
         module, function, _ = name.split(": ", 2)
         assert module in targets, name
         assert f"def {function}(" in (ROOT / module).read_text(), name
+
+
+@pytest.mark.parametrize("folder", ["deploy/backups", "router/dump"])
+def test_every_module_that_guards_the_data_is_a_target(folder):
+    modules = {str(each.relative_to(ROOT)) for each in (ROOT / folder).glob("[!_]*.py")}
+    assert modules - read_targets().keys() == set()
