@@ -235,8 +235,7 @@ class DumpAtStart(Companion):
             return notes
 
         try:
-            write_history(self._directory, self._history())
-            self._mark_wish()
+            self._write_history(self._history())
         except OSError as error:  # a full disk must not keep the data from its readers
             notes.append(f"warning: cannot write in {self._directory}: {error.strerror}")
         notes += self._tidy()
@@ -275,8 +274,9 @@ class DumpAtStart(Companion):
         history = read_history(self._directory) if self._origin is Stage.ADOPTING else self.data.history()
         return replace(history, has_dump=self._has_dump, keeps_path=self._holds_path)
 
-    def _mark_wish(self) -> None:
-        """It has a file of its own, because 0.12 takes the path in the records without waiting."""
+    def _write_history(self, history: DataHistory) -> None:
+        """A wish has a file of its own, because 0.12 takes the path in the records without waiting."""
+        write_history(self._directory, history)
         if self._wants_path and not self._holds_path:
             (self._directory / WANTED_FILE).touch()
         else:
@@ -397,7 +397,7 @@ class DumpAtStart(Companion):
         elif self._has_dump:
             self._first_dump_due.set()
 
-        write_history(self._directory, history)
+        self._write_history(history)
         write_dump_record(self._directory, record)
 
     async def _save_nodes(self, cluster: Launched) -> list[NodeFile]:

@@ -11,13 +11,14 @@ KEPT_FOLDER: Final = "backups"  # survives the removal of a node, because its sh
 
 
 def clear_directory(directory: Path) -> None:
-    """Empties a node's directory except for backups, so that the next process there is a new member.
+    """Empties a node's directory, so that the next process there is a new member. Backups stay, and so does
+    data that the shard has given up.
 
     Raises:
         OSError: something could not be removed.
     """
     for path in directory.glob("*"):
-        if path.name == KEPT_FOLDER:
+        if path.name == KEPT_FOLDER or path.match("given-up-*.rdb"):
             continue
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -53,6 +52,7 @@ from deploy.operations.rebalancing import check_copies, room_warning, see, show_
 from deploy.operations.scale_memory import check_new_shape
 from gossip.pacing import pause_ms
 from gossip.shape import Shape
+from node.config.file_access import access_of, grant
 from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move
 
@@ -245,9 +245,9 @@ def scalable(directory: Path) -> ClusterRecord:
 def scaling_alone(directory: Path) -> Iterator[None]:
     """Locks the cluster for one scale or restart command. Raises Failed if another holds the lock."""
     existing_record(directory)  # its error names the remedy
-    with contextlib.ExitStack() as stack:
-        lock = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)  # a file that root makes would shut others out
-        stack.callback(os.close, lock)
+    with (directory / "scale.lock").open("w") as lock:
+        if access := access_of(directory / "cluster.json"):
+            grant(Path(lock.name), access)  # or root would lock the cluster's user out
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

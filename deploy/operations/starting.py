@@ -255,11 +255,11 @@ class _Start:
             self._reporter.note(text)
 
     def _check_first_start(self) -> None:
-        """A drop-in's router starts once the data is loaded. Nodes without it would be served empty."""
+        """The router starts once the data is loaded. Nodes without it would be served empty."""
         plan = self._before
         assert plan is not None
         lacks_router = plan.kind is ClusterKind.DROP_IN and f"router-{plan.router_port}" not in self._running
-        if lacks_router and not was_opened(plan):
+        if (lacks_router or self._options.restore) and not was_opened(plan):
             raise Failed(
                 f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
                 f" run grapevine down --dir {self._directory}, and repeat that start"

@@ -1,18 +1,24 @@
 """The nodes serve no data before a start has loaded its backup."""
 
+import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
 from threading import Event
 
 import pytest
 
 from client.ports import free_ports
+from deploy.local.first_start import OPENED_FILE
+from deploy.local.processes import send_signal
+from deploy.local.record import existing_record, write_record
 from tests.cluster.access import open_socket
 from tests.cluster.asking import ask, last, plain, until
 from tests.cluster.local import HERE, grapevine, launched, process
 from tests.cluster.owned_drop_in import DropIn
+from tests.support.dump_files import rdb
 from tests.support.oracle import Wire
 from tests.support.protocol import parse_reply
 from tests.support.waiting import wait_until
@@ -104,3 +110,21 @@ def test_a_node_waits_in_each_of_its_runs_until_the_launcher_is_killed(tmp_path)
             assert last(port, "SET k v") == LOADING
             launcher.kill()
             wait_until(lambda: last(port, "SET k v") == "OK")
+
+
+def test_a_restore_whose_launcher_was_killed_does_not_pass_for_done(tmp_path):
+    ports = free_ports(2)
+    backup = tmp_path / "backup.rdb"
+    backup.write_bytes(rdb("monday"))
+    home = tmp_path / "cluster"
+    words = ("--shards", "1", "--replicas", "0", "--port", str(ports[0]), "--no-router")
+    with launched(home, *words):
+        # What a launcher leaves that is killed before the end of its restore.
+        record = existing_record(home)
+        send_signal(record.launcher, signal.SIGKILL)
+        wait_until(lambda: not record.is_supervised())
+        write_record(home, replace(record, formed=False))
+        (home / OPENED_FILE).unlink()
+
+        again = grapevine("up", "--detach", "--dir", str(home), *words, "--restore", str(backup))
+        assert (again.returncode, "was interrupted" in again.stderr) == (1, True)

@@ -13,6 +13,7 @@ from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
 from deploy.local.access.certificates import make_certificates
+from deploy.local.node_directory import clear_directory
 from deploy.local.plan import ClusterPlan
 from deploy.local.processes import identify
 from deploy.local.record import ClusterRecord, read_record, write_record
@@ -20,6 +21,7 @@ from deploy.local.reshaping import shape_of
 from deploy.operations.scale_local import _Scaling, ports_for_new_nodes, resize, scaling_alone
 from deploy.operations.scale_memcached import _announce_nodes
 from gossip.shape import Shape
+from node.lifecycle.stop_mark import is_stopping
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.in_process import call, start_node
 from tests.support.views import node_views
@@ -129,7 +131,23 @@ def test_only_one_command_scales_at_a_time(tmp_path, capsys):
     words = memcached_record(tmp_path, free_ports(2)[0])
     with scaling_alone(tmp_path):
         assert main(words) == 1
+        assert not is_stopping(tmp_path)
     assert "being scaled already" in capsys.readouterr().err
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_lock_that_root_makes_belongs_to_the_clusters_user(tmp_path):
+    memcached_record(tmp_path, free_ports(2)[0])
+    os.chown(tmp_path / "cluster.json", 12, 34)
+    with scaling_alone(tmp_path):
+        assert (tmp_path / "scale.lock").stat().st_uid == 12
+
+
+def test_a_removed_node_leaves_what_may_be_the_only_copy(tmp_path):
+    for name in ("given-up-1-212.rdb", "dump.rdb", "node.log"):
+        (tmp_path / name).touch()
+    clear_directory(tmp_path)
+    assert [each.name for each in tmp_path.iterdir()] == ["given-up-1-212.rdb"]
 
 
 def test_no_memcached_node_loses_its_items_without_an_answer(tmp_path, capsys):
