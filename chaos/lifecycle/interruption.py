@@ -1,7 +1,8 @@
 """Runs a `grapevine` command, and causes one fault just before one of its steps.
 
-A step is whatever changes something: a command to a node, a signal, or a file that is put in place. The first
-question after such a change is a step too, so that a fault can meet the change while it takes effect.
+A step is whatever changes something: a command to a node, an order to the launcher, a signal, or a file that
+is put in place. The first question after such a change is a step too, so that a fault can meet the change
+while it takes effect.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from client.connection import Connection, ConnectionLost
 from client.resp import ErrorReply, Reply
 from deploy import cli
 from deploy.local import processes, record
+from node.lifecycle.launcher_link import LauncherLink
 from node.snapshots.disk import FreshFile
 
 FAULTS: Final = ("step-fails", "refusal", "tool-killed", "failover", "full-disk")
@@ -36,7 +38,7 @@ _MAIN: Final = (
 
 
 def faults_of(operation: str) -> tuple[str, ...]:
-    """The faults that an operation can meet. The only step of `down` is a signal, which cannot fail."""
+    """The faults that an operation can meet. If the order of `down` fails, it sends a signal."""
     return FAULTS[2:] if operation == "down" else FAULTS
 
 
@@ -84,7 +86,7 @@ class _Steps:
         return fault in ("step-fails", "refusal")
 
     def watch(self, owner: object, name: str) -> None:
-        """Makes each call of a function that writes a file or sends a signal a step."""
+        """Makes each call of a function that writes a file, or sends an order or a signal, a step."""
         real: Callable[..., Any] = getattr(owner, name)
 
         def step(*arguments: Any, **options: Any) -> Any:
@@ -131,6 +133,7 @@ def main(argv: Sequence[str]) -> int:
     steps.watch_commands()
     steps.watch(record, "replace_file")
     steps.watch(FreshFile, "finish")
+    steps.watch(LauncherLink, "ask")
     if argv[0] in ("step-fails", "refusal"):  # a signal to a process of our own cannot fail
         steps.watch_effect(processes, "_deliver")
     else:

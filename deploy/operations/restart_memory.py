@@ -24,6 +24,7 @@ from deploy.operations.footprint import (
     member_bytes,
 )
 from deploy.operations.stopping import finds_data_again
+from node.memory.budget import SLACK_BYTES_MAX
 from node.memory.cgroup import Cgroup
 from node.memory.guests import added_bytes, is_command, private_bytes
 from node.version import GRAPEVINE_VERSION
@@ -79,10 +80,14 @@ class Situation:
     def shortage(self) -> str:
         """The figures of a rolling restart that does not fit."""
         lack_bytes = -self._rolling().free_bytes(self.limit_bytes)
+        is_same_code = self.forking is Forking.CURRENT
+        cause = (
+            "the old version, which --fork brings back, takes" if is_same_code else "the new processes take"
+        )
         return (
             f"the restart lacks about {max(1, lack_bytes >> 20)} MB: the container's memory limit of"
             f" {self.limit_bytes >> 20} MB holds {sum(self.now.data_bytes) >> 20} MB of data and copies, and"
-            f" the new processes take {self._rolling_growth_bytes() >> 20} MB more, beside the room"
+            f" {cause} {max(0, self._rolling_growth_bytes()) >> 20} MB more, beside the room"
             f" for a command. The nodes would {harm(evicts=self.evicts)}"
         )
 
@@ -90,12 +95,16 @@ class Situation:
         return self.now.plus(self._rolling_growth_bytes() + SAVE_BYTES)
 
     def _rolling_growth_bytes(self) -> int:
-        if self.forking is Forking.CURRENT:  # the same code comes back
-            return 0
+        if self.forking is Forking.CURRENT:
+            # The old code comes back, and a full cache of 0.12 evicts for the saves of its own restart.
+            return SLACK_BYTES_MAX if self.evicts and self._old_count() else 0
 
         count = len(self.versions)
         unshared_bytes = member_bytes(count, 0) - member_bytes(count, self.forked_count)
-        return unshared_bytes + VERSION_BYTES * sum(each != GRAPEVINE_VERSION for each in self.versions)
+        return unshared_bytes + self._old_count() * VERSION_BYTES
+
+    def _old_count(self) -> int:
+        return sum(each != GRAPEVINE_VERSION for each in self.versions)
 
 
 async def check_memory(

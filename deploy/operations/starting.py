@@ -93,6 +93,7 @@ from deploy.operations.disk_space import start_warnings
 from deploy.operations.rolling import overridden
 from deploy.operations.start_memory import check_processes, why_data_is_short, why_no_replica
 from node.config.config import Config, ConfigError, StartError
+from node.lifecycle.restore_mark import MARK_FILE
 from node.network.listeners import addresses_for_members, addresses_to_bind
 from node.slots.shape_planner import some
 from router.dump.kept_copies import prune
@@ -259,7 +260,8 @@ class _Start:
         plan = self._before
         assert plan is not None
         lacks_router = plan.kind is ClusterKind.DROP_IN and f"router-{plan.router_port}" not in self._running
-        if (lacks_router or self._options.restore) and not was_opened(plan):
+        was_restoring = (self._directory / MARK_FILE).exists()
+        if (lacks_router or was_restoring) and not was_opened(plan):
             raise Failed(
                 f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
                 f" run grapevine down --dir {self._directory}, and repeat that start"

@@ -160,7 +160,7 @@ def test_a_restore_changes_no_file_before_its_commit(cluster, monkeypatch, tmp_p
             if word is None:
                 break
             steps.add(word)
-    assert steps == {"RESTORE", "FILE", "WRITE", "FINISH", "COMMIT"}
+    assert steps == {"RESTORE", "ANNOUNCE", "FILE", "WRITE", "FINISH", "COMMIT"}
 
 
 @pytest.mark.long
@@ -236,7 +236,7 @@ def test_down_kills_no_primary_that_it_cannot_ask(group, tmp_path, monkeypatch, 
 def test_down_fails_if_a_primary_dies_before_its_last_snapshot(group, tmp_path):
     alone = group("save=3600 1000")
     (key,) = [each.key for each in read_record(tmp_path).started if each.kind == "node"]
-    # Step 1 is the signal to the launcher, after the nodes were asked.
+    # Step 1 is the order to the launcher, after the nodes were asked.
     words = [*Interruption("failover", 1, key.pid).program(), "down", "--dir", str(alone.directory)]
     done = subprocess.run(words, cwd=HERE, capture_output=True, text=True, check=False)
     assert (done.returncode, f"data of node-{alone.nodes[0]} is lost" in done.stderr) == (1, True), (
@@ -356,8 +356,8 @@ def test_a_scale_that_fails_names_the_cause_and_withdraws_its_target(tmp_path, m
             for number in range(800):
                 client.set(f"key:{number}", os.urandom(10_000))
         monkeypatch.setattr(scale_local, "STALL_TIMEOUT_S", 3)
-        assert scale_local.scale(tmp_path, 1, None, screen := Mock(), dry_run=False) == 1
-        assert "maxmemory" in screen.failed.call_args[0][0]
+        with pytest.raises(Failed, match="maxmemory"):
+            trio.run(partial(scale_local.scale, tmp_path, 1, None, Mock(), trio.Event(), dry_run=False))
         with logged_in(cluster.port):
             assert trio.run(observe, Address("127.0.0.1", cluster.port), 10_000).shape is None
         assert sum(each_primary(cluster, "DBSIZE")) == 800

@@ -160,6 +160,7 @@ def test_survivors_recover_twice_with_all_their_state(tmp_path: Path, capsys, mo
             assert verify([tmp_path / "saved"], None, Screen(), "") == 0
 
             monkeypatch.setattr("sys.stdin", io.StringIO("no\nyes\n"))
+            monkeypatch.setattr("deploy.commands.plain_screen._is_at_terminal", lambda: True)
             code, said = operator.run(recover, first, agreed=False)
             assert (code, "no copy survives" in said, "nothing was changed" in said) == (1, True, True), said
             assert ask(first, "INFO")["grapevine_voters"] == 3

@@ -118,7 +118,7 @@ def test_a_restore_whose_launcher_was_killed_does_not_pass_for_done(tmp_path):
     backup.write_bytes(rdb("monday"))
     home = tmp_path / "cluster"
     words = ("--shards", "1", "--replicas", "0", "--port", str(ports[0]), "--no-router")
-    with launched(home, *words):
+    with launched(home, *words, "--restore", str(backup)):
         # What a launcher leaves that is killed before the end of its restore.
         record = existing_record(home)
         send_signal(record.launcher, signal.SIGKILL)
@@ -126,5 +126,6 @@ def test_a_restore_whose_launcher_was_killed_does_not_pass_for_done(tmp_path):
         write_record(home, replace(record, formed=False))
         (home / OPENED_FILE).unlink()
 
-        again = grapevine("up", "--detach", "--dir", str(home), *words, "--restore", str(backup))
-        assert (again.returncode, "was interrupted" in again.stderr) == (1, True)
+        for more in ((), ("--restore", str(backup))):
+            again = grapevine("up", "--detach", "--dir", str(home), *words, *more)
+            assert (again.returncode, "was interrupted" in again.stderr) == (1, True)

@@ -29,7 +29,8 @@ def drop_in(limit_mb, data_mb, version="0.11.0", forking=Forking.OUTDATED, *, ev
         (drop_in(320, 60, evicts=False), False, True),
         (drop_in(320, 64, evicts=False), False, False),
         (drop_in(320, 52, GRAPEVINE_VERSION), False, True),  # a library was upgraded
-        (drop_in(256, 24, forking=Forking.CURRENT), True, True),
+        (drop_in(256, 24, forking=Forking.CURRENT), False, True),
+        (drop_in(256, 12, forking=Forking.CURRENT), True, True),
         (drop_in(256, 1), True, True),
         (drop_in(200, 1), False, True),  # the kernel would kill a process
     ],
