@@ -14,7 +14,8 @@ from weakref import WeakSet
 from node.databases import snapshot_facts
 from node.engine.commands.slot_writer import SlotWriter
 from node.engine.data.accounts import waiting_bytes
-from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, VERSION_ANY, SnapshotError, SnapshotWriter
+from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, VERSION_ANY, SnapshotWriter
+from node.engine.data.rdb_values import SnapshotOverrun
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
@@ -72,7 +73,7 @@ class _Abandoned:
         self._reason = reason
 
     def step(self, _want_bytes: int, /) -> bool:
-        raise SnapshotError(self._reason)
+        raise SnapshotOverrun(self._reason)
 
     def take(self) -> bytes:
         return b""
@@ -119,6 +120,7 @@ class Paced:
     ) -> None:
         self.entries = entries
         self.engine = engine
+        self._limit_bytes = limit_bytes
         self._writer = writer
         self._clock_ms = clock_ms
         self._work_us = work_us
@@ -135,8 +137,14 @@ class Paced:
             return self._writer.waiting_bytes
         return waiting_bytes(self._writer) if isinstance(self._writer, SnapshotWriter) else 0
 
+    @property
+    def fill(self) -> float:
+        """The fraction of the limit that the old values of changed keys take."""
+        pinned_bytes = self._writer.pinned_bytes if isinstance(self._writer, SnapshotWriter) else 0
+        return (self.waiting_bytes + pinned_bytes) / self._limit_bytes
+
     def abandon(self, reason: str) -> None:
-        """Frees the snapshot's buffers. Its next step raises SnapshotError with this reason."""
+        """Frees the snapshot's buffers. Its next step raises SnapshotOverrun with this reason."""
         self.close()
         self._writer = _Abandoned(self._writer, reason)
 

@@ -1,8 +1,8 @@
 """Writes a paced snapshot to a file while the node serves clients.
 
 The serving thread encodes the snapshot in short steps. Another thread writes it, and may block for as long as
-the disk takes. Entries that clients change meanwhile are buffered in memory. If they exceed the snapshot's
-limit, the save fails.
+the disk takes. Entries that clients change meanwhile are buffered in memory, and the save hurries as that
+buffer fills.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ PIECES_BYTES: Final = 128 << 10
 WRITES_AT_ONCE: Final = 4
 HURRIED_WRITES_AT_ONCE: Final = 16
 FINISH_PAUSE_MS: Final = 1
+HURRY_FILL: Final = 1 / 32  # of the buffer's limit; steps get all of the time from half of this on
 
 
 class SaveCancelled(Exception):
@@ -52,7 +53,7 @@ async def write_snapshot(
 
     Raises:
         OSError: the disk is full or broken.
-        SnapshotError: an entry cannot be encoded, or clients changed more data than may be buffered.
+        SnapshotError: an entry cannot be encoded. SnapshotOverrun: the buffer is full.
         SaveCancelled: `wanted` returned False.
     """
     file: FreshFile = await blocking(partial(FreshFile, files, path, sync_often=sync_often))
@@ -63,7 +64,7 @@ async def write_snapshot(
             began_bytes = snapshot.written_bytes
             writes = HURRIED_WRITES_AT_ONCE if pressure() else WRITES_AT_ONCE
             while more and snapshot.written_bytes - began_bytes < writes * PIECES_BYTES:
-                rest_ms = snapshot.rest_ms(pressure())
+                rest_ms = snapshot.rest_ms(max(pressure(), snapshot.fill / HURRY_FILL))
                 if rest_ms == 0:
                     more = snapshot.step(pieces.append)
                 await pause(rest_ms)

@@ -148,6 +148,10 @@ class SnapshotWriter:
     def entry_count(self) -> int:
         """Entries written so far."""
 
+    @property
+    def pinned_bytes(self) -> int:
+        """The bytes of long strings that wait for the reader without a copy."""
+
     def add_fact(self, name: bytes, value: bytes) -> None:
         """Appends an aux field. Call it only after a step without `ends` has returned False."""
 

@@ -80,7 +80,7 @@ from node.engine.data.field_expiry import expiring_hash
 from node.engine.data.idempotency_expiry import idempotent_stream
 from node.engine.data.tag_metadata import invalidated
 from node.engine.data.hidden_databases import own_database
-from node.engine.data.rdb_values import KIND_NAMES, SnapshotError, UnsupportedData
+from node.engine.data.rdb_values import KIND_NAMES, SnapshotError, SnapshotOverrun, UnsupportedData
 from node.engine.structures.foreign_types import ARRAY
 from node.engine.structures.module_types import module_name
 
@@ -777,7 +777,7 @@ cdef class _EncodingSink(SnapshotSink):
         cdef Py_ssize_t notes_bytes
         cdef Py_ssize_t waiting_bytes = self.out.used_bytes + self.aside.used_bytes
         if waiting_bytes > self.limit_bytes:
-            raise SnapshotError(
+            raise SnapshotOverrun(
                 f"{waiting_bytes} bytes of the snapshot wait for its reader, the limit is {self.limit_bytes}"
             )
         if kind_lapses(kind) and self.version < VERSION_FIELDS:  # a bug, because the writer checked for such hashes
@@ -978,6 +978,15 @@ cdef class SnapshotWriter:
                 self._crc, out.data + self._summed_bytes, out.used_bytes - self._summed_bytes
             )
         self._summed_bytes = out.used_bytes
+
+    @property
+    def pinned_bytes(self):
+        """The bytes of long strings that wait for the reader where they are, also after their keys have changed."""
+        cdef _PinnedString string
+        cdef Py_ssize_t total = 0
+        for string in self._sink.pinned[1:] + self._sink.pinned_aside:  # the reader is at the first
+            total += string.value.len_bytes
+        return total
 
     def _take_pinned(self):
         """Returns the output before the first pinned string, plus that string's next piece."""

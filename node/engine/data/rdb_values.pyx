@@ -197,6 +197,10 @@ class SnapshotError(ValueError):
     """A snapshot cannot be loaded. The message gives the cause and the byte offset."""
 
 
+class SnapshotOverrun(SnapshotError):
+    """Clients have changed more data than a snapshot may keep for its reader. Another one may succeed."""
+
+
 class UnsupportedData(SnapshotError):
     """A snapshot has a type or opcode that we cannot load, so its server's next one will fail too."""
 

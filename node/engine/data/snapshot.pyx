@@ -80,7 +80,7 @@ from node.engine.data.stream_pieces cimport write_stream_piece
 from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, table_gather, word_entry
 from node.engine.structures.module_type cimport module_type, new_saver
 
-from node.engine.data.rdb_values import SnapshotError
+from node.engine.data.rdb_values import SnapshotOverrun
 
 
 cdef enum:
@@ -277,7 +277,7 @@ cdef class _Large:
         return False
 
     cdef object fell_behind(self):
-        return SnapshotError(
+        return SnapshotOverrun(
             f"key {span_bytes(entry_key(self.header))!r} changed faster than the snapshot is read: "
             f"more than {self.delivery.early_limit_bytes} bytes would wait"
         )

@@ -20,7 +20,7 @@ from node.engine.tiering.codec cimport body_key, free_entry, warm_twin
 from node.engine.tiering.log_compaction cimport cold_word
 from node.engine.tiering.value_log cimport RECORD_GOOD, STUCK_MS, Verdict
 
-from node.engine.data.rdb_values import SnapshotError
+from node.engine.data.rdb_values import SnapshotError, SnapshotOverrun
 
 cdef enum:
     SEGMENTS_AHEAD = 3
@@ -61,7 +61,7 @@ cdef class ColdReader(ColdValues):
         if self._body.len_bytes > 0 and entry_cold(entry).position == self._position:
             return self._deliver(snapshot, database, slot, entry, tag_meta, self._body)
         if <size_t> self._owed_bytes > max(limit_bytes, <size_t> READ_AHEAD_BYTES):
-            raise SnapshotError(f"values on disk change faster than the snapshot reads them: {len(self._waiting)} wait")
+            raise SnapshotOverrun(f"values on disk change faster than the snapshot reads them: {len(self._waiting)} wait")
         owed = _Owed.__new__(_Owed)
         owed.entry = PyBytes_FromStringAndSize(<const char *> entry, <Py_ssize_t> entry_bytes(entry))
         owed.database, owed.slot, owed.tag_meta = database, slot, tag_meta
