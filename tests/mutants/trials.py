@@ -30,10 +30,11 @@ from mutmut.mutation.trampoline import set_mutant_under_test
 from tests.mutants.selection import Mutant
 
 HANG_FACTOR, HANG_EXTRA_S = 2, 2  # a test hangs after this multiple of its usual time, plus this
-_PASSED, _FAILED, _HUNG, _BROKEN = 0, 1, 36, 37
+_FAILED, _PASSED, _HUNG, _BROKEN = 1, 35, 36, 37
 _VERDICTS = {
     _PASSED: "survived",
     _FAILED: "killed",
+    0: "killed",  # the mutant has ended the process in the middle of a test
     _HUNG: "timeout",
     -signal.SIGPROF: "timeout",
     -signal.SIGSEGV: "segfault",
