@@ -11,7 +11,8 @@ import threading
 import pytest
 import trio
 
-from client.errors import Failed, NotYet
+from client.errors import Failed, NotYet, Occupied
+from node.memory.guests import is_guest
 from router.dump.child import NICENESS, run_in_child
 
 
@@ -21,7 +22,43 @@ async def test_it_has_a_lower_priority_unless_it_is_urgent(is_urgent):
         return str(os.nice(0))
 
     expected = min(19, os.nice(0) + NICENESS * (not is_urgent))
-    assert await run_in_child(work, [], is_urgent=is_urgent) == str(expected)
+    assert await run_in_child(work, [], **{"is_urgent": True} if is_urgent else {}) == str(expected)
+
+
+async def test_it_keeps_its_priority_where_a_filter_would_kill_it_for_the_change(monkeypatch):
+    async def work():
+        return str(os.nice(0))
+
+    monkeypatch.setattr("router.dump.child.is_permitted", lambda _: False)
+    assert await run_in_child(work, []) == str(os.nice(0))
+
+
+async def test_it_leaves_signals_to_its_parent_and_is_the_kernels_first_victim():
+    async def work():
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            os.kill(os.getpid(), number)
+        return f"{is_guest()} {standard_files()}"
+
+    def standard_files():
+        return [os.fstat(each).st_ino for each in range(3)]
+
+    assert await run_in_child(work, []) == f"True {standard_files()}"
+
+
+async def test_a_child_that_cannot_prepare_itself_says_why_and_ends(capfd, monkeypatch):
+    monkeypatch.setattr("router.dump.child.become_guest", lambda: 1 / 0)
+    with pytest.raises(Failed, match="ended early"):
+        await run_in_child(trio.lowlevel.checkpoint, [])
+    assert "ZeroDivisionError" in capfd.readouterr().err
+
+
+async def test_a_failure_of_a_type_that_is_not_named_is_a_plain_one():
+    async def work():
+        raise NotYet("later")
+
+    with pytest.raises(Failed, match=r"^later$") as raised:
+        await run_in_child(work, [], failures=[Occupied])
+    assert raised.type is Failed
 
 
 @pytest.mark.parametrize("error", [Failed("no"), NotYet("later"), OSError(errno.ENOSPC, "full")])
@@ -38,12 +75,13 @@ async def test_a_failure_keeps_its_type_and_text(error):
     ("end", "text"),
     [(lambda: os.kill(os.getpid(), signal.SIGKILL), "ended early"), (lambda: 1 / 0, "ZeroDivision")],
 )
-async def test_a_kill_or_a_bug_is_a_failure(end, text):
+async def test_a_kill_or_a_bug_is_a_failure(capfd, end, text):
     async def work():
         end()
 
     with pytest.raises(Failed, match=text):
         await run_in_child(work, [])
+    assert ("Traceback" in capfd.readouterr().err) == (text == "ZeroDivision")
 
 
 async def test_it_holds_no_client_open_and_ends_when_it_is_cancelled():
@@ -58,6 +96,7 @@ async def test_it_holds_no_client_open_and_ends_when_it_is_cancelled():
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run_in_child, work, [theirs.fileno()])
             pid = int(await ours.recv(20))
+            os.kill(pid, signal.SIGSTOP)  # it cannot end by itself now
             served.close()
             assert client.recv(1, socket.MSG_DONTWAIT) == b""
             nursery.cancel_scope.cancel()

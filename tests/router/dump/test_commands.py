@@ -1,5 +1,6 @@
 """What the clients of a drop-in learn of its dump. A job copies the file when these replies say so."""
 
+import errno
 from contextlib import ExitStack
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
@@ -8,11 +9,12 @@ import pytest
 import trio
 
 from client.call import call_ok
+from client.errors import Failed, NotYet
 from client.topology import parse_fields
 from node.backups.dump_label import LABEL_FIELD
 from node.config.config import Config
 from node.config.siblings import LAUNCHER_LOCK
-from node.engine.requests.reply import POLL_NAME
+from node.engine.requests.reply import POLL_NAME, CommandError
 from node.persistence.manager import FLUSHALL_MS, IN_PROGRESS
 from router.dump import sync
 from router.dump.commands import DumpCommands
@@ -23,6 +25,7 @@ from tests.node.follow.clusters import LIBRARY
 from tests.router.dump.running import RunningDropIn, day_in
 from tests.support.dump_files import NAME, rdb
 from tests.support.in_process import call, code_of, pipeline
+from tests.support.views import topology_of
 from tests.support.waiting import until
 
 
@@ -169,11 +172,16 @@ def test_other_routers_have_no_dump(tmp_path, has_launcher, hides_cluster):
 # ---- redis-cli --rdb
 
 
+async def exchange(drop_in, *commands):
+    """All that the router sends until it closes the connection."""
+    async with await trio.open_tcp_stream(*drop_in.address) as stream:
+        await stream.send_all("".join(f"{each}\r\n" for each in commands).encode())
+        return b"".join([bytes(piece) async for piece in stream])
+
+
 async def fetch(drop_in, *commands):
     """Returns the file, and whether its end mark has come."""
-    async with await trio.open_tcp_stream(*drop_in.address) as stream:
-        await stream.send_all("".join(f"{each}\r\n" for each in (*commands, "SYNC")).encode())
-        received = b"".join([bytes(piece) async for piece in stream])
+    received = await exchange(drop_in, *commands, "SYNC")
     mark, _, content = received.partition(b"$EOF:")[2].partition(b"\r\n")
     return content.removesuffix(mark), len(mark) == 40 and content.endswith(mark)
 
@@ -182,7 +190,7 @@ async def test_sync_sends_a_whole_file_with_the_keys_or_only_the_functions(drop_
     await call_ok(drop_in.addresses[0], "FUNCTION", "LOAD", LIBRARY)
     write_history(drop_in.directory, DataHistory(replaces=("digest-of-redis",)))
     for options, has_keys in (("capa eof", True), ("rdb-filter-only FUNCTIONS", False)):
-        content, is_marked = await fetch(drop_in, f"REPLCONF {options}", "REPLCONF RDB-ONLY 1")
+        content, is_marked = await fetch(drop_in, f"REPLCONF {options} RDB-ONLY 1")
         assert (content[:5], is_marked, b"lib" in content, LABEL_FIELD in content) == (b"REDIS", *[True] * 3)
         assert (content.count(b"<monday>"), b"digest-of-redis" in content) == (2 * has_keys, has_keys)
 
@@ -190,10 +198,44 @@ async def test_sync_sends_a_whole_file_with_the_keys_or_only_the_functions(drop_
 async def test_a_file_that_breaks_off_gets_no_end_mark(drop_in, monkeypatch):
     async def merge(_shards, write, **_):
         await write(b"REDIS")
-        raise OSError(5, "broken")
+        raise OSError(errno.EIO, "broken")
 
-    monkeypatch.setattr(sync, "merge", merge)
+    with monkeypatch.context() as patch:
+        patch.setattr(sync, "merge", merge)
+        assert not (await fetch(drop_in, "REPLCONF rdb-only 1"))[1]
+    monkeypatch.setattr(sync, "_drain", AsyncMock(side_effect=Failed("the client has stopped reading")))
     assert not (await fetch(drop_in, "REPLCONF rdb-only 1"))[1]
+
+
+async def test_a_client_that_stops_reading_is_given_up(autojump_clock, monkeypatch):
+    monkeypatch.setattr(sync, "process_of", lambda _: Mock(config=Config.load(None, ["repl-timeout=7"])))
+    with pytest.raises(Failed, match="stopped reading"):
+        await sync._drain(client := SimpleNamespace())
+    assert (autojump_clock.current_time(), client.on_drained) == (7, None)
+
+
+async def test_no_file_begins_while_a_slot_is_divided_and_the_client_is_kept_waiting(drop_in, monkeypatch):
+    """This user may not send REPLCONF, and no launcher has started the router."""
+    monkeypatch.setattr(sync, "check_undivided", Mock(side_effect=[NotYet("a slot is moving"), None]))
+    monkeypatch.setattr("node.backups.attempts.RETRY_INTERVAL_S", 0)
+    (drop_in.directory / LAUNCHER_LOCK).unlink()
+    await call_ok(drop_in.address, "ACL", "SETUSER", "job", "on", ">pw", "+sync")
+    assert (await exchange(drop_in, "AUTH job pw", "SYNC")).startswith(b"+OK\r\n\n$EOF:")
+
+
+async def test_a_client_needs_no_replconf_where_that_is_renamed_away(monkeypatch):
+    monkeypatch.setattr(sync, "process_of", Mock())
+    monkeypatch.setattr(sync, "with_snapshots", AsyncMock(side_effect=Failed("it has asked the nodes")))
+    with pytest.raises(CommandError, match="it has asked the nodes"):
+        await sync.reply((Mock(notes=None, engine=Mock(registry={})), None, "sync", [b"SYNC"]))
+
+
+def test_a_shard_without_a_primary_has_no_address():
+    topology = topology_of({"s": "a", "t": "b"}, [(0, 99, "t"), (100, 16383, "s")])
+    router = Mock(cluster=Mock(topology=topology))
+    assert [each.host for each in sync.primary_addresses(router)] == ["b", "a"]
+    router.cluster.topology = Mock(wraps=topology, shards=topology.shards, primary_of=lambda _: None)
+    assert sync.primary_addresses(router) == []
 
 
 async def test_a_replica_is_refused_because_no_stream_would_follow(drop_in):
@@ -201,6 +243,7 @@ async def test_a_replica_is_refused_because_no_stream_would_follow(drop_in):
         (["SYNC"], "no replication stream"),
         (["REPLCONF rdb-only 1", "REPLCONF rdb-only 0", "SYNC"], "no replication stream"),
         (["REPLCONF listening-port 1"], "no replication stream"),
+        (["REPLCONF capa eof other functions"], "no replication stream"),
         (["REPLCONF rdb-only"], "syntax"),
         (["REPLCONF rdb-only 2"], "range"),
         (["REPLCONF rdb-filter-only keys"], "Unsupported"),

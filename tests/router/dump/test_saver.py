@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from client.call import connect
+from client.errors import Failed
 from client.ports import free_port
 from node.config.config import Config
 from node.lifecycle.stop_mark import mark_stopping
@@ -263,6 +264,8 @@ async def test_otherwise_a_node_sends_its_snapshot_and_saves_too(lone, monkeypat
     lone.file_of(0, ".new").mkdir()
     await lone.write("tuesday")
     assert "cannot write its own snapshot" in await lone.request()
+    monkeypatch.setattr(writer, "begin_save", AsyncMock(side_effect=Failed("it refuses")))
+    assert "it refuses" in await lone.request()
     assert day_in(lone.dump) == "monday"
 
 
@@ -470,6 +473,13 @@ async def test_a_failed_dump_is_tried_again_later_without_making_the_nodes_save(
 async def test_another_router_tries_a_failed_dump_at_once(lone):
     lone.change_record(failures=1)
     assert lone.saver.is_saving()
+
+
+async def test_a_damaged_record_is_reported_once_a_minute(tmp_path, autojump_clock, caplog):
+    (tmp_path / RECORD_FILE).write_text("nonsense")
+    with trio.move_on_after(1.5 * RETRY_S_MAX):
+        await Saver(Mock(), tmp_path, FILES, Mock()).follow_nodes()
+    assert (caplog.text.count("cannot tell whether"), autojump_clock.current_time()) == (2, 1.5 * RETRY_S_MAX)
 
 
 async def test_a_failure_that_the_disk_does_not_take_is_reported_until_the_next_dump(lone, monkeypatch):
