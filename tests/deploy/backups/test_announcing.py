@@ -59,3 +59,14 @@ async def test_routers_are_told_until_the_commit_and_replicas_until_the_end(nurs
         assert replica.is_told
         await news.begin(down)
     await until(lambda: not (router.is_told or replica.is_told))
+
+
+async def test_a_member_that_hangs_delays_the_restore_only_briefly(autojump_clock, monkeypatch):
+    async def hang(_address):
+        await trio.sleep_forever()
+
+    view = SimpleNamespace(routers=["router"], lines=[])
+    monkeypatch.setattr(module, "observe", AsyncMock(return_value=view))
+    monkeypatch.setattr(module.Connection, "open", hang)
+    await Announcement().begin(None)
+    assert autojump_clock.current_time() == module.ANSWER_MS / 1000

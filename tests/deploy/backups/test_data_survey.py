@@ -131,6 +131,8 @@ def test_a_log_counts_only_while_it_is_on_and_current(node):
     node.write_log(increment(30))
     assert [each.point for each in node.copies(is_log_switched=True)] == [point(30), point(10)]
     assert [each.path for each in node.copies("appendonly=no")] == [node.snapshot]
+    (node.log / "base.rdb").unlink()
+    assert node.copies()[0].damage.startswith(f"cannot read {node.log}/base.rdb: ")
     (node.log / MANIFEST).write_text("nonsense")
     assert node.copies()[0].damage.startswith(f"the manifest in {node.log} is damaged")
 

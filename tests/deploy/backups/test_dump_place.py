@@ -72,6 +72,12 @@ async def test_a_server_at_either_port_that_tells_half_of_its_path_may_own_it(tm
     assert await trio.to_thread.run_sync(is_still_served, str(tmp_path / NAME), redis)
 
 
+def test_a_redis_without_a_port_is_asked_nowhere(tmp_path, add_process, monkeypatch):
+    add_process("redis-server", tmp_path, "unixsocket:/run/socket")
+    monkeypatch.setattr(dump_place, "call", Mock(side_effect=AssertionError))
+    assert find_neighbours(str(tmp_path / NAME), None).warnings
+
+
 def test_only_the_ports_that_the_file_of_redis_names_are_asked(tmp_path, monkeypatch):
     monkeypatch.setattr(dump_place, "can_bind", can_bind := Mock(return_value=True))
     for settings in ([], ["port=0"]):

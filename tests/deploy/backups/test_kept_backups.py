@@ -1,9 +1,11 @@
 """A backup that the nodes keep is copied whole or not at all, and outlasts the nodes that leave."""
 
+import errno
 import os
 import shutil
 from dataclasses import replace
 from functools import partial
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -12,15 +14,18 @@ from client.errors import Failed
 from client.inspection.node_view import observe
 from client.ports import free_port
 from client.topology import Address
+from deploy.backups import kept_backups
 from deploy.backups.backup_files import find_source
 from deploy.backups.hand_over import hand_over_backups
 from deploy.backups.kept_backups import copy, find_kept, parameter_at
 from deploy.backups.verify import verify
+from node.backups.kept import Inventory
 from node.backups.local_backup import make_kept
 from node.persistence.file_keys import MAGIC
 from tests.deploy.backups.parts import Progress, contents, key_file
 from tests.node.follow.clusters import run, start_ours
-from tests.support.in_process import TIMEOUT_MS, call, start_node
+from tests.support.in_process import TIMEOUT_MS, call, start_node, start_scripted
+from tests.support.views import node_views
 
 NAME = "monday"
 
@@ -54,7 +59,6 @@ async def test_a_copy_has_every_part_also_after_its_node_has_handed_it_over(nurs
     assert [(each.path.name, each.known.keys) for each in parts] == [("shard-1.rdb", 2), ("shard-2.rdb", 1)]
 
     taker, giver = [await observe(each, TIMEOUT_MS) for each in addresses]
-    replica = replace(taker, id="replica", address=Address("127.0.0.1", free_port()))
     reported = Progress()
     await hand_over_backups([giver], [], reported)
     await call(staying, "ACL SETUSER default -backup|adopt")
@@ -63,7 +67,7 @@ async def test_a_copy_has_every_part_also_after_its_node_has_handed_it_over(nurs
     assert folder_of(tmp_path, leaving).exists()
 
     await call(staying, "ACL SETUSER default +@all")
-    await hand_over_backups([replica, giver], [replica, taker], Progress())
+    await hand_over_backups([giver], [taker], Progress())
     assert not folder_of(tmp_path, leaving).exists()
     assert await copying(leaving, tmp_path / "second") == ""
     assert contents(tmp_path / "second") == contents(tmp_path / "first")
@@ -85,7 +89,7 @@ async def test_a_part_that_has_changed_on_its_node_is_not_copied(nursery, tmp_pa
     assert not list(tmp_path.glob("copy*"))
 
 
-async def test_a_copy_replaces_only_the_remains_of_another(nursery, tmp_path):
+async def test_a_copy_replaces_only_the_remains_of_another(nursery, tmp_path, monkeypatch):
     node = await start_keeping(nursery, tmp_path)
     assert await copying(node, tmp_path / "copy", dry_run=True) == ""
     assert not list(tmp_path.glob("copy*"))
@@ -99,6 +103,9 @@ async def test_a_copy_replaces_only_the_remains_of_another(nursery, tmp_path):
     assert f"cannot write {tmp_path}/copy/shard-1.rdb:" in await copying(
         node, tmp_path / "copy/shard-1.rdb/x"
     )
+
+    monkeypatch.setattr("os.fsync", Mock(side_effect=OSError(errno.EIO, "broken")))
+    assert await copying(node, tmp_path / "other") == f"cannot write {tmp_path}/other: broken"
 
 
 async def test_a_copy_is_encrypted_like_its_node_unless_told_otherwise(nursery, tmp_path):
@@ -119,3 +126,51 @@ async def test_a_node_that_does_not_tell_does_not_pass_for_one_without_backups(n
         await find_kept(node)
     with pytest.raises(Failed):
         await find_kept(Address("127.0.0.1", free_port()))
+
+
+@pytest.mark.parametrize(("backups", "refusing"), [({}, []), ({NAME: None}, ["a node refuses"])])
+async def test_a_listing_names_the_silent_nodes_and_leaves_the_routers_out(monkeypatch, backups, refusing):
+    node, router = node_views([Address("node", 1), Address("router", 1)])
+    node, router = replace(node, routers=("silent router",)), replace(router, role="router")
+    seen = {"node": node, "router": router, "silent node": "it is silent", "silent router": "so is it"}
+    monkeypatch.setattr(kept_backups, "discover", AsyncMock(return_value=(node, seen)))
+    monkeypatch.setattr(
+        kept_backups, "take_inventory", AsyncMock(return_value=Inventory(backups, [], refusing))
+    )
+    assert (await find_kept(node.address)).silent == ["it is silent"]
+    kept_backups.take_inventory.assert_called_once_with({"node": node.id})
+
+
+@pytest.mark.parametrize("reply", [7, ["name"], ["name", 7]])
+async def test_a_parameter_that_is_no_text_is_not_told(nursery, reply):
+    assert await parameter_at(await start_scripted(nursery, lambda _: reply), "name") == ""
+
+
+@pytest.mark.parametrize("has_primary", [True, False])
+async def test_primaries_take_the_parts_if_there_are_any_and_only_what_they_name_is_dropped(
+    nursery, has_primary
+):
+    asked = []
+
+    async def member(name, reply, owned=()):
+        address = await start_scripted(nursery, lambda line: asked.append(f"{name}: {line}") or reply)
+        return Mock(id=name, address=address, owned=owned)
+
+    leaving = [
+        await member("empty", []),
+        await member("old", [NAME, "manifest"]),
+        await member("new", [NAME, "manifest"]),
+    ]
+    staying = [await member("first", [NAME], owned=has_primary), await member("second", 0)]
+    await hand_over_backups(leaving, staying, reporter := Mock())
+    of_old = (
+        ["first: BACKUP ADOPT old", f"old: BACKUP DROP {NAME}"]
+        if has_primary
+        else ["second: BACKUP ADOPT old"]
+    )
+    assert [each for each in asked if "LIST" not in each] == [
+        *of_old,
+        "first: BACKUP ADOPT new",
+        f"new: BACKUP DROP {NAME}",
+    ]
+    assert reporter.progress.call_count == 2

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 import tempfile
 from collections.abc import Iterator
@@ -230,15 +231,16 @@ def test_a_damaged_log_does_not_pass_for_whole(log: Path, scratch: Path, damage:
     assert not list(scratch.iterdir())
 
 
-@pytest.mark.parametrize("stage", [ARRIVING, ARRIVED])
+@pytest.mark.parametrize(("count", "stage"), [(1, ARRIVING), (2, ARRIVING), (2, ARRIVED)])
 def test_keys_of_slots_that_were_moving_are_left_to_their_owner(
-    log: Path, scratch: Path, monkeypatch, stage: int
+    log: Path, scratch: Path, monkeypatch, count: int, stage: int
 ) -> None:
-    def fill(database: int) -> bytes:
-        return encode_command("SELECT", database) + encode_command("SET", "key", 1)
+    def fill(database: int, value: str) -> bytes:
+        return encode_command("SELECT", database) + encode_command("SET", value, value)
 
     monkeypatch.setattr(log_source, "DATABASES", 1)
-    increments = (fill(0), b"#cluster-databases 2\r\n" + fill(1) + fill(2 * stage + 1), b"")
+    head, last = b"#cluster-databases %d\r\n" % count, count - 1
+    increments = (fill(0, "first"), head + fill(last, "served") + fill(stage * count + last, "arrives"), b"")
     for number, content in enumerate(increments, 1):
         (log / f"appendonly.aof.{number}.incr.aof").write_bytes(content)
     (log / "appendonly.aof.manifest").write_text(f"{LINES}file appendonly.aof.3.incr.aof seq 3 type i\n")
@@ -246,8 +248,56 @@ def test_keys_of_slots_that_were_moving_are_left_to_their_owner(
         pytest.raises(Failed, match="slots change their owner") if stage == ARRIVED else nullcontext(),
         open_source([log], None, Progress()) as source,
     ):
-        assert (key_counts(source), read_aux(source.parts[0])[NAMES_FIELD]) == ([2], STORED_NAMES)
-        assert len(list(scratch.rglob("*.rdb"))) == 1
+        (file,) = scratch.rglob("*.rdb")
+        assert [each in file.read_bytes() for each in (b"first", b"served", b"arrives")] == [
+            True,
+            True,
+            False,
+        ]
+        assert read_aux(source.parts[0])[NAMES_FIELD] == STORED_NAMES
+
+
+@pytest.mark.usefixtures("descriptors_are_closed")
+def test_a_snapshot_that_cannot_be_marked_leaves_no_file(tmp_path: Path) -> None:
+    (made := tmp_path / "made.rdb").write_bytes(snapshot([b"key"])[:-1])
+    with pytest.raises(Failed, match="in the middle of its data"):
+        log_source._keep(find_source([made]).parts[0], tmp_path / "kept.rdb", files_with(""), of_cluster=True)
+    assert list(tmp_path.iterdir()) == [made]
+
+
+@pytest.mark.parametrize("status", [None, 1])
+def test_a_node_that_does_not_end_is_killed_and_one_that_ends_silently_is_named(
+    log: Path, monkeypatch, status: int | None
+) -> None:
+    process = Mock(returncode=status, wait=AsyncMock())
+    monkeypatch.setattr(trio.lowlevel, "open_process", AsyncMock(return_value=process))
+    monkeypatch.setattr(log_source, "find_container", lambda: None)
+    monkeypatch.setattr(log_source, "open_all", AsyncMock(side_effect=Failed("refused")))
+    with pytest.raises(Failed, match="exited" if status else "refused"), open_source([log], None, Progress()):
+        pass
+    assert process.kill.called == (status is None)
+
+
+def test_remains_that_cannot_be_deleted_do_not_hide_the_failure(
+    log: Path, scratch: Path, monkeypatch
+) -> None:
+    (log / "appendonly.aof.manifest").write_text("nonsense")
+    monkeypatch.setattr("os.rmdir", Mock(side_effect=OSError(errno.EIO, "broken")))
+    with pytest.raises(Failed, match="manifest"), open_source([log], None, Progress()):
+        pass
+    assert len(list(scratch.iterdir())) == 1
+
+
+def test_a_snapshot_needs_no_second_name_after_a_failure(saved: Path) -> None:
+    with pytest.raises(PartlyRestored, match=r"^a shard failed$"), open_source([saved], None, Progress()):
+        raise PartlyRestored("a shard failed")
+
+
+def test_a_hole_in_an_encrypted_log_is_left_to_the_node(log: Path, tmp_path: Path) -> None:
+    seal(last := log / "appendonly.aof.2.incr.aof", keys := key_file(tmp_path / "keys", "a", "none"))
+    last.write_bytes(last.read_bytes() + bytes(100))
+    copy_log(log, tmp_path / "copy", 5000, files_with(keys))
+    assert (tmp_path / "copy" / last.name).read_bytes() == last.read_bytes()
 
 
 @pytest.mark.usefixtures("scratch")

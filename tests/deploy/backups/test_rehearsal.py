@@ -16,10 +16,12 @@ from gossip.slots import slot_of
 from node.backups.primaries import Primary
 from node.backups.restore_order import RestoreOrder
 from node.databases import SNAPSHOT_FIELD
+from node.engine.data.hidden_databases import ARRIVED
 from node.engine.data.keyspace import Keyspace
-from node.engine.data.rdb import SnapshotWriter
+from node.engine.data.rdb import CLUSTER_DATABASES, SnapshotWriter
 from node.engine.structures.whole_databases import prefix_of
 from tests.deploy.backups.parts import HALVES, Progress
+from tests.support.foreign_formats import length, snapshot, text
 
 VALUE_BYTES = 100_000
 DAY_MS = 86_400_000
@@ -70,8 +72,8 @@ def test_each_shard_needs_room_for_its_own_keys(source):
     assert outcome((large, large), (small, small)) == outcome(UNLIMITED, UNLIMITED) == (5, [])
     assert outcome((large, large), (0, small)) == (5, ["shard:1"])
     assert outcome((small, -1), (0, -1)) == (5, ["shard:0"])
-    for rooms, text in ((((small, small), UNLIMITED), "shard:0"), ((UNLIMITED, (0, 0)), "shard:1")):
-        with pytest.raises(Failed, match=f"does not fit: {text}"):
+    for rooms, shard in ((((small, small), UNLIMITED), "shard:0"), ((UNLIMITED, (0, 0)), "shard:1")):
+        with pytest.raises(Failed, match=f"does not fit: {shard}"):
             outcome(*rooms)
 
 
@@ -127,3 +129,22 @@ def test_keys_that_are_expired_or_unwanted_count_for_the_manifest(source, saved)
     assert rehearse(listing(6), order, shards, Progress()) == (8, [])
     with pytest.raises(Failed, match="holds 6 keys, but the manifest lists 7"):
         rehearse(listing(7), order, shards, Progress())
+
+
+def test_a_value_that_spans_several_steps_counts_once(tmp_path, monkeypatch):
+    large_set = b"\2" + length(2_000) + b"".join(text(b"member %d" % each) for each in range(2_000))
+    (tmp_path / "dump.rdb").write_bytes(snapshot(large_set))
+    source = find_source([tmp_path / "dump.rdb"])
+    whole_bytes = loaded_bytes(source)
+    monkeypatch.setattr(rehearsal, "STEP_BYTES", 1_000)
+    assert loaded_bytes(source) == pytest.approx(whole_bytes, rel=0.2)
+
+
+def test_the_file_of_a_node_may_have_keys_of_arriving_slots(tmp_path):
+    keyspace = Keyspace(cluster=True, databases=2, hidden=4, clock_ms=0)
+    keyspace.set(ARRIVED * 2 + 1, b"hidden", b"1")
+    shards = primaries(UNLIMITED, UNLIMITED)
+    for each in shards:
+        each.facts |= {"databases": 2, "spread": "0 1"}
+    source = source_of(tmp_path, keyspace, {CLUSTER_DATABASES: b"2"})
+    assert rehearse(source, REPLACE, shards, Progress())[1] == []

@@ -1,26 +1,34 @@
 """A restore deletes keys only with consent, and succeeds only if the data would outlast a crash."""
 
+import errno
+import hashlib
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 from trio.testing import MockClock
 
+from client.connection import TIMEOUT_MS
 from client.errors import Failed, NotYet, Occupied
 from client.topology import Address
 from deploy.backups import restore as module
 from deploy.backups.backup import Members, save
 from deploy.backups.backup_files import BackupSource, SnapshotFile, find_source
 from deploy.backups.log_source import PartlyRestored
-from deploy.backups.restore import RestoreWish, replace_all, restore
+from deploy.backups.restore import RestoreWish, fill, replace_all, restore
 from gossip.slots import slot_of
+from node.backups.cluster_state import ClusterState
 from node.backups.manifest import MANIFEST
+from node.backups.primaries import Primary
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
+from node.snapshots.disk import Files
 from tests.deploy.backups.parts import Progress, snapshot
 from tests.node.follow.clusters import run, start_ours
 from tests.support.in_process import call, pipeline, start_node
+from tests.support.manifests import WHOLE
 from tests.support.views import node_views
 
 REPLACE = RestoreOrder(replaces=True)
@@ -89,6 +97,57 @@ async def test_without_replace_no_key_is_at_stake(owner):
     assert (await owner.restore(RestoreOrder(databases=frozenset({1}))), owner.asked) == (0, [])
     assert (await owner.restore(None, users=True), await owner.has()) == (0, {"mine", "more", "shop"})
     assert "not restored" not in owner.said
+
+
+async def test_a_dry_run_into_an_empty_node_checks_the_databases(owner):
+    await call(owner.address, "FLUSHALL")
+    assert (await owner.restore(INTO_EMPTY, dry_run=True), "into 1 shard" in owner.said) == (0, True)
+    wide = replace(find_source([owner.backup]).manifest, databases=17)
+    (owner.backup / MANIFEST).write_text(wide.to_text())
+    assert (await owner.restore(INTO_EMPTY, dry_run=True), "database 16" in owner.said) == (1, True)
+    assert await owner.restore(replace(ONE_DATABASE, skip_types=["unknown-1"])) == 0
+    assert "shard-1.rdb: 1 keys" in owner.said  # it was read for the keys that stay behind
+
+
+async def test_nothing_changes_if_the_users_would_not_last_or_the_file_cannot_be_read(owner, monkeypatch):
+    for name, error, text in (
+        ("rehearse", OSError(errno.EIO, "broken"), f"cannot read {owner.backup}: broken"),
+        ("rehearse", OSError(errno.EIO, "broken", "its-name"), "cannot read its-name: broken"),
+        ("check_users_last", Failed("they would not last"), "they would not last"),
+    ):
+        monkeypatch.setattr(module, name, (Mock if name == "rehearse" else AsyncMock)(side_effect=error))
+        assert (await owner.restore(REPLACE, users=True), owner.said) == (1, text)
+    assert await owner.has() == {"mine", "more"}
+
+
+async def test_a_refusal_after_the_rehearsal_does_not_speak_of_lost_keys(owner, monkeypatch):
+    def rehearse(*_):
+        trio.from_thread.run(call, owner.address, "ACL SETUSER default -backup|restore")
+        return 1, []
+
+    monkeypatch.setattr(module, "rehearse", rehearse)
+    assert (await owner.restore(REPLACE), "old keys" in owner.said) == (1, False)
+
+
+async def test_the_others_hear_of_a_restore_until_the_wait_which_knows_of_the_old_keys(owner, monkeypatch):
+    steps = Mock(begin=AsyncMock(), wait=AsyncMock())
+    monkeypatch.setattr(module, "Announcement", lambda: steps)
+    monkeypatch.setattr(module, "_until_whole", steps.wait)
+    for had_keys in (True, False):
+        steps.reset_mock()
+        assert await owner.restore(REPLACE) == 0
+        assert [each[0] for each in steps.mock_calls] == ["begin", "end_at_routers", "wait", "close"]
+        assert [each.had_keys for each in steps.wait.call_args.args[1]] == [had_keys]
+        await call(owner.address, "FLUSHALL")
+
+    await fill(owner.address, find_source([owner.backup]), reported := Progress())
+    assert "users are not restored: shop" in reported.notes[-1]
+
+
+@pytest.mark.parametrize("settings", [True, False])
+def test_settings_are_either_applied_or_named(settings):
+    parts = RestoreWish(settings=settings).divide(ClusterState(settings={"hz": "5"}))
+    assert [bool(each.settings) for each in parts] == [settings, not settings]
 
 
 async def test_users_come_only_from_a_whole_backup_that_has_them(owner):
@@ -160,6 +219,111 @@ async def test_every_key_reaches_its_shard_and_a_restore_says_what_it_lacks(nurs
     )
 
 
+# ---- what the primaries report while they load
+
+
+class Loader(Primary):
+    """Reports the next of `passes` after each BACKUP FINISH. `asked` has its other commands."""
+
+    def __init__(self, slots, *passes):
+        super().__init__(None, Mock(), {"slots": slots, "database-count": 16, "keys": 0, "expired": 0})
+        self.asked, self._passes = [], list(passes)
+
+    async def ask(self, *words, **_):
+        self.asked.append(" ".join(each.decode() if isinstance(each, bytes) else each for each in words))
+
+    async def learn(self, *_):
+        self.facts |= self._passes.pop(0) if self._passes else {}
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    """Fills Loaders from two empty files whose manifest lists 7 keys each. Returns the notes."""
+
+    async def load(*primaries, imported=("", "")):
+        shards = [
+            replace(shard, sha256=hashlib.sha256().hexdigest(), imported_slots=slots)
+            for shard, slots in zip(WHOLE.shards, imported, strict=True)
+        ]
+        parts = tuple(SnapshotFile(Path(each.file), 0, Files(), each) for each in shards)
+        monkeypatch.setattr(module, "_open", AsyncMock(return_value=primaries))
+        source, reported = BackupSource("backup", parts, WHOLE), Progress()
+        await module._fill(None, source, reported, INTO_EMPTY, Mock(begin=AsyncMock()))
+        return "\n".join(reported.notes)
+
+    monkeypatch.chdir(tmp_path)
+    for shard in WHOLE.shards:
+        Path(shard.file).touch()
+    return load
+
+
+FIRST, SECOND = (each.slots for each in WHOLE.shards)
+OWN_FILE, OTHER_FILE = f"shard-1.rdb OWNED {FIRST}", f"shard-2.rdb OWNED {SECOND}"
+
+
+@pytest.mark.parametrize(
+    ("passes", "others", "files"),
+    [
+        ([{"keys": 7}], {}, [OWN_FILE]),
+        ([{"keys": 6}, {"keys": 7}], {}, [OWN_FILE, "shard-2.rdb STRAYS 5"]),
+        ([{"keys": 6}, {"keys": 7}], {"changes-slots": 1}, [OWN_FILE, OTHER_FILE]),
+        (
+            [{}, {"keys": 6}, {"keys": 7}],
+            {"changes-slots": 1},
+            [OWN_FILE, OTHER_FILE, "shard-1.rdb STRAYS 9000", "shard-2.rdb STRAYS 5"],
+        ),
+    ],
+)
+async def test_a_primary_gets_each_file_that_may_hold_a_key_of_its_slots(load, passes, others, files):
+    first = Loader(FIRST, *passes)
+    said = await load(first, Loader(SECOND, {"keys": 7} | others), imported=("9000", "5"))
+    assert first.asked == [*(f"BACKUP FILE {each}" for each in files), "BACKUP COMMIT"]
+    assert "warning" not in said
+
+
+async def test_strays_of_which_one_file_says_nothing_may_be_deleted_keys(load):
+    first = Loader(FIRST, {"keys": 6}, {"keys": 7})
+    assert "one that a client had deleted" in await load(
+        first, Loader(SECOND, {"keys": 7}), imported=("", None)
+    )
+
+
+@pytest.mark.parametrize(
+    ("fact", "value", "text"),
+    [
+        ("left-out", "an index", "an index"),
+        ("doubtful-databases", "3", "database 3 is whole"),
+        ("captured", 1, "Clients find them in database N"),
+        ("spread-databases", "0 1", "set spread-databases to 0 1"),
+    ],
+)
+async def test_what_one_primary_has_found_is_reported(load, fact, value, text):
+    first = Loader(FIRST, {"keys": 7})
+    assert text in await load(first, Loader(SECOND, {"keys": 7, fact: value}))
+    adopted = ["GRAPEVINE CONFIG SET spread-databases 0 1"] * (fact == "spread-databases")
+    assert first.asked[1:] == [*adopted, "BACKUP COMMIT"]
+
+
+@pytest.mark.parametrize(("quota", "shards", "warns"), [(True, 1, True), (False, 1, False), (True, 2, False)])
+async def test_a_quota_may_evict_restored_keys_if_there_are_fewer_shards(load, quota, shards, warns):
+    facts = {"keys": 14 // shards, "namespaces": "jobs DB 1" + " MAXMEMORY 1mb" * quota}
+    said = await load(*(Loader(each, facts) for each in (["0-16383"], [FIRST, SECOND])[shards - 1]))
+    assert ("defined the namespace jobs" in said, "the quota of jobs" in said) == (True, warns)
+
+
+async def test_every_primary_must_have_the_databases_of_the_manifest(load):
+    second = Loader(SECOND)
+    second.facts["database-count"] = 0
+    with pytest.raises(Failed, match="raise databases"):
+        await load(Loader(FIRST), second)
+
+
+async def test_a_commit_is_not_repeated_on_a_broken_connection():
+    primary = Mock(ask=AsyncMock(side_effect=[NotYet("lost"), None]), connection=Mock(usable=False))
+    with pytest.raises(PartlyRestored, match="lost"):
+        await module._commit([primary])
+
+
 # ---- waiting
 
 
@@ -183,13 +347,21 @@ def test_only_another_backup_is_waited_for_without_a_limit(monkeypatch, error):
         on_mock_clock(module._open, Mock(), Progress(), [])
 
 
+@pytest.mark.parametrize(("order", "timeout_ms"), [(REPLACE, TIMEOUT_MS), (ONE_DATABASE, module.WRITE_MS)])
+async def test_only_the_deletion_of_a_database_may_take_long(monkeypatch, order, timeout_ms):
+    primary = Mock(learn=AsyncMock(), ranges=((0, 16383),))
+    monkeypatch.setattr(module, "find_primaries", AsyncMock(return_value=[primary]))
+    await module._open(Mock(), Progress(), order.words())
+    assert primary.learn.call_args.kwargs == {"timeout_ms": timeout_ms}
+
+
 class Cluster:
     """Two shards that have loaded 7 keys each in epoch 1. The first one's primary reports `info`."""
 
     def __init__(self, monkeypatch, info, *, had_keys=False, **changes):
         views = node_views([Address("127.0.0.1", port) for port in range(1, 5)])
         views[0] = replace(views[0], info={name: str(value) for name, value in info.items()}, **changes)
-        seen = {each.address: each for each in views}
+        self.seen = seen = {each.address: each for each in views}
         monkeypatch.setattr(module, "discover", AsyncMock(return_value=(views[0], seen)))
         monkeypatch.setattr(module, "SYNC_S", 1)
         self.filled = [module._Filled(1, slot, 7, had_keys) for slot in (0, 16383)]
@@ -252,3 +424,25 @@ def test_a_failover_that_may_have_lost_a_part_fails_the_restore(monkeypatch, inf
 def test_keys_that_have_expired_or_were_evicted_are_not_lost_in_a_failover(monkeypatch):
     info = {"grapevine_shard_epoch": 2, "expired_keys": 2, "evicted_keys": 2}
     assert Cluster(monkeypatch, info, keys=3).wait() == 0
+
+
+def test_a_former_primary_that_still_serves_does_not_hide_the_failover():
+    old = node_views([Address("127.0.0.1", 1), Address("127.0.0.1", 2)])[0]
+    new = replace(old, info={"grapevine_shard_epoch": "2"})
+    with pytest.raises(PartlyRestored, match="0 of 7 keys"):
+        module._Filled(epoch=1, slot=0, keys=7).check([old, new])
+
+
+def test_a_silent_replica_is_waited_for_also_beside_a_disk_that_once_failed(monkeypatch):
+    cluster = Cluster(monkeypatch, {"rdb_saves_consecutive_failures": 3})
+    cluster.seen[Address("127.0.0.1", 4)] = "no answer"
+    assert (cluster.wait(), "do not answer" in cluster.reported.notes[0]) == (3, True)
+
+
+def test_a_cluster_that_does_not_answer_in_time_is_not_called_whole(monkeypatch):
+    async def hang(_address):
+        await trio.sleep_forever()
+
+    cluster = Cluster(monkeypatch, {})
+    monkeypatch.setattr(module, "discover", hang)
+    assert (cluster.wait(), cluster.reported.notes[0].startswith("not every copy")) == (3, True)

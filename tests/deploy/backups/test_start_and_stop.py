@@ -16,12 +16,15 @@ from trio.testing import wait_all_tasks_blocked
 from client.errors import Failed
 from client.ports import free_port
 from deploy.backups import dump_at_start, start_data
+from deploy.backups.data_choice import Choice, DataFile
+from deploy.backups.data_survey import examine_file
 from deploy.backups.dump_at_start import WANTED_FILE, DumpAtStart
 from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dump
-from deploy.backups.start_data import for_new_drop_in
+from deploy.backups.start_data import for_new_drop_in, for_other_cluster
 from deploy.local.drop_in import preset_beside
 from deploy.local.first_start import mark_opened
 from deploy.local.life import Stage
+from deploy.local.plan import PlanError
 from deploy.local.record import ClusterRecord
 from deploy.local.wanted_cluster import UpOptions
 from gossip.saved_state import SavedState
@@ -30,10 +33,11 @@ from node.backups.dump_label import NOWHERE
 from node.config.config import Config
 from node.snapshots.disk import Files
 from router.dump import room
-from router.dump.history import read_history, write_history
+from router.dump.history import DataHistory, read_history, write_history
 from router.dump.locks import LOCK_FILE, DumpLocks, Lock
-from router.dump.record import read_dump_record, stamp_of
-from tests.support.dump_files import NAME, DropInFiles, fetched_rdb, node_rdb, point, rdb
+from router.dump.record import DumpRecord, Stamp, read_dump_record, stamp_of, write_dump_record
+from tests.deploy.backups.parts import key_file
+from tests.support.dump_files import FILES, NAME, DropInFiles, fetched_rdb, node_rdb, point, rdb
 from tests.support.in_process import start_node
 from tests.support.waiting import LIMIT_S
 
@@ -308,7 +312,7 @@ def test_a_fetched_dump_counts_by_its_position(drop_in):
     drop_in.put(drop_in.dump, fetched_rdb("fetched", a=15))
     drop_in.run_until("tuesday", 20)
     drop_in.change_record(stopped_files=None)
-    assert drop_in.loads() == ""
+    assert (drop_in.loads(), "was replaced" in drop_in.said) == ("", False)
     drop_in.run_until("monday", 10)
     assert drop_in.loads() == NAME
 
@@ -579,7 +583,8 @@ def test_clients_come_before_the_replica_only_if_a_snapshot_keeps_the_promise(ne
 
 
 def test_another_cluster_has_no_dump_and_no_start_chooses_its_data(drop_in):
-    drop_in.put(drop_in.dump, rdb("backup"))
+    for path in drop_in.record.places(drop_in.directory):
+        drop_in.put(path, rdb("backup"))
     before = drop_in.days()
     known = replace(drop_in.known(), settings=())
     for origin in (Stage.STARTING, Stage.CREATING):
@@ -748,7 +753,8 @@ def test_a_first_start_that_fails_gives_redis_its_file_back(new, has_dump):
     if has_dump:
         new.put(new.dump, rdb("ours"))
 
-    start.undo_first_start(new.cluster())
+    start.undo_first_start(cluster := new.cluster())
+    assert cluster.reporter.note.called != has_dump
     assert new.days()[NAME] == ("ours" if has_dump else "move")
 
 
@@ -818,3 +824,379 @@ def test_a_start_leaves_the_running_nodes_their_room(drop_in, nodes, monkeypatch
 def test_a_lock_that_we_may_not_see_is_no_dump_to_wait_for(drop_in):
     (drop_in.directory / LOCK_FILE).mkdir()
     assert not is_writing_dump(drop_in.directory)
+
+
+# ---- what a start remembers, also of earlier versions
+
+
+def digest_of(path):
+    return examine_file(path, FILES).digest
+
+
+def redis_with_log(drop_in):
+    """The lines of a Redis that has a log, and that log."""
+    drop_in.put(drop_in.home / "appendonlydir/appendonly.aof.manifest", b"")
+    return [f"port {drop_in.port}", f"dir {drop_in.home}", "appendonly yes"], drop_in.home / "appendonlydir"
+
+
+def test_the_backup_of_the_first_start_is_not_loaded_again_at_the_next_boot(new):
+    start = new.start(Stage.CREATING, restore=(new.home / "backup",))
+    history = read_history(new.directory)
+    assert (history.first_restore, history.restored) == (f"{new.home}/backup", {f"{new.home}/backup": ""})
+    assert (start.holds_clients, start.record, new.record.is_outdated) == (True, new.record, False)
+    assert (new.directory / "for-redis").is_dir()
+
+    new.run_until("monday", 10)
+    assert new.loads(restore=(new.home / "backup",)) == ""
+    assert read_history(new.directory).first_restore == history.first_restore
+
+
+@pytest.mark.parametrize(
+    ("mark", "formed", "first"),
+    [("first", True, "first"), ("first", False, "first"), (None, True, ""), (None, False, "named")],
+)
+def test_without_a_history_the_first_backup_is_that_of_the_mark_or_of_an_unfinished_start(
+    drop_in, monkeypatch, mark, formed, first
+):
+    monkeypatch.setattr(start_data, "choose_data", lambda _: Choice())
+    if mark:
+        mark_opened(drop_in.directory, mark)
+    options, known = UpOptions(drop_in.directory, restore=(Path("named"),)), drop_in.known()
+    found = for_other_cluster(options, replace(known, formed=formed)).found
+    assert (found.is_new, found.first_restore) == (False, first)
+    assert for_other_cluster(options, None).found.is_new
+
+
+@pytest.mark.parametrize("has_original", [True, False])
+def test_a_mark_with_the_path_of_redis_stands_for_that_one_file(drop_in, has_original):
+    mark_opened(drop_in.directory, "backup")
+    found = drop_in.start().data.found
+    assert (found.first_restore, found.restored) == ("backup", {})
+
+    write_history(drop_in.directory, DataHistory())
+    mark_opened(drop_in.directory, str(drop_in.dump))
+    drop_in.change_record(original=Stamp("of-redis", 0) if has_original else None)
+    found = drop_in.start().data.found
+    assert (found.first_restore, found.restored) == ("", {str(drop_in.dump): "of-redis" * has_original})
+
+
+def test_without_a_history_the_files_of_redis_count_as_replaced(tmp_path):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    lines, log = redis_with_log(drop_in)
+    drop_in.put(tmp_path / NAME, rdb("changed"))
+    drop_in.change_record(original=Stamp("of-redis", 0))
+    assert drop_in.start(lines=lines).data.found.replaces == (digest_of(log), "of-redis")
+    assert f"{tmp_path / NAME} has changed" in drop_in.said
+
+    drop_in.put(log / "appendonly.aof.manifest", b"later")
+    drop_in.start(lines=lines)
+    assert f"{log} has changed" in drop_in.said
+
+
+def test_a_restore_replaces_the_present_files_of_redis_that_we_can_read(drop_in):
+    lines, log = redis_with_log(drop_in)
+    write_history(drop_in.directory, DataHistory(replaces=("earlier",)))
+    drop_in.put(backup := drop_in.home / "backup.rdb", rdb("backup"))
+    data = drop_in.start(lines=lines, restore=(backup,)).data
+    unreadable = replace(data.found, of_redis=(*data.found.of_redis, DataFile(log, damage="unreadable")))
+    assert replace(data, found=unreadable).history().replaces == (digest_of(log),)
+    assert start_data._replaced_before_history(drop_in.record, [None, DataFile(log)]) == ()
+
+
+def test_a_shard_of_the_last_dump_is_known_by_its_node_after_its_files_are_lost(drop_in):
+    write_history(drop_in.directory, DataHistory())
+    drop_in.run_until("tuesday", 20)
+    assert drop_in.start().data.found.dumped == {"a": NOWHERE}
+
+    write_history(drop_in.directory, DataHistory())
+    drop_in.change_record(node_files={"node-7000": Stamp("gone", 0)})
+    drop_in.snapshot().with_name(STATE_FILE).unlink()
+    assert drop_in.start().data.found.dumped == {}
+
+
+def test_a_stop_that_has_found_no_files_has_written_no_final_dump(drop_in):
+    drop_in.change_record(stopped_files={}, node_files={})
+    assert not drop_in.start().data.found.is_dump_final
+
+
+def test_a_router_elsewhere_serves_no_data(drop_in, monkeypatch):
+    monkeypatch.setattr("deploy.local.member_states._outsiders", lambda _: [SimpleNamespace(kind="router")])
+    assert not drop_in.start().data.found.has_other_members
+
+
+def test_what_is_known_of_one_place_says_nothing_of_a_file_in_another(drop_in):
+    drop_in.put(path := drop_in.home / "other" / NAME, rdb("other"))
+    drop_in.change_record(is_disputed=True)
+    assert drop_in.loads(lines=[f"port {drop_in.port}", f"dir {path.parent}"]) == f"other/{NAME}"
+
+
+def test_the_file_of_redis_is_loaded_if_it_is_copied_into_the_place_of_our_dump(tmp_path):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    for path in (tmp_path / NAME, drop_in.dump):
+        drop_in.put(path, rdb("redis"))
+    assert drop_in.loads() == f"cluster/for-redis/{NAME}"
+
+
+def test_a_dump_that_moves_to_the_path_does_not_load_what_redis_has_left_there(tmp_path):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    drop_in.dump.unlink()
+    drop_in.put(tmp_path / NAME, rdb("redis"))
+    assert drop_in.loads(keeps_dump_path=True) == ""
+
+
+def test_a_restore_needs_no_dump(drop_in):
+    drop_in.put(backup := drop_in.home / "backup.rdb", rdb("backup"))
+    drop_in.dump.unlink()
+    assert drop_in.loads(restore=(backup,)) == backup.name
+
+
+def test_the_damage_of_the_dump_is_not_that_of_a_backup_which_was_restored_before(drop_in):
+    drop_in.put(backup := drop_in.home / "backup.rdb", rdb("backup"))
+    write_history(drop_in.directory, DataHistory(restored={"another name": digest_of(backup)}))
+    drop_in.put(drop_in.dump, flipped(rdb("copied")))
+    assert drop_in.refusal(restore=(backup,)).endswith("To start without it, move that file away")
+
+
+@pytest.mark.parametrize("has_file", [True, False])
+def test_a_refusal_gives_the_whole_command_that_loads_the_dump(drop_in, has_file):
+    drop_in.put(drop_in.dump, rdb(""))
+    text = drop_in.refusal(**{} if has_file else {"config_file": None})
+    conf = f" --drop-in --config {drop_in.home}/redis.conf" * has_file
+    assert text.endswith(f"run: grapevine up --dir {drop_in.directory} --restore {drop_in.dump}{conf}")
+
+    drop_in.put(drop_in.dump, b"nonsense")
+    assert drop_in.refusal().endswith("move that file away")
+
+
+@pytest.mark.parametrize("has_file", [True, False])
+def test_the_nodes_files_are_found_by_the_names_that_they_have_now(drop_in, has_file):
+    """A start with --config renames them later. Any other one has done so already."""
+    known = drop_in.known()
+    plan = replace(known, settings=(*known.settings, "dbfilename=new.rdb")).plan(drop_in.directory)
+    options = UpOptions(drop_in.directory, config_file=Path("redis.conf") if has_file else None)
+    data = start_data.for_stopped_drop_in(
+        options, known, plan, None, before=drop_in.record, now=drop_in.record
+    )
+    assert [bool(each.copies) for each in data.found.nodes] == [has_file] * 2
+
+
+# ---- a new drop-in among other files
+
+
+def choice_for_new(drop_in, *settings, is_retry=False, **options):
+    redis = Config.load(None, [f"dir={drop_in.home}", *settings])
+    return for_new_drop_in(UpOptions(drop_in.directory, **options), redis, is_retry=is_retry).choice
+
+
+def test_a_directory_of_redis_that_is_missing_does_not_pass_for_an_empty_one(new):
+    with pytest.raises(PlanError, match="cannot look for Redis's data"):
+        choice_for_new(new, f"dir={new.home}/unmounted")
+    assert choice_for_new(new, f"dir={new.home}/unmounted", restore=(Path("backup"),)).takes_restore
+
+
+def test_without_a_dbfilename_the_folder_of_the_dump_is_no_data(drop_in):
+    assert choice_for_new(drop_in, "dbfilename=", is_retry=True).load is None
+
+
+def test_a_first_start_that_is_repeated_may_write_over_its_own_files(drop_in):
+    assert choice_for_new(drop_in, is_retry=True).load.path == drop_in.dump
+
+
+@pytest.mark.parametrize("record", ["lost", "of another dump", "of a save that was killed"])
+def test_a_dump_in_our_directory_counts_unless_the_record_calls_it_a_copy(tmp_path, record):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    is_copy = record == "of a save that was killed"
+    drop_in.change_record(own=(Stamp("another", 0), *drop_in.record.own * is_copy))
+    if record == "lost":
+        (drop_in.directory / "redis-dump.json").unlink()
+    load = choice_for_new(drop_in, is_retry=True).load
+    assert (load and load.path) == (None if is_copy else drop_in.dump)
+
+
+def test_the_owner_chooses_between_such_a_dump_and_the_data_of_redis(new):
+    new.put(ours := new.directory / "for-redis" / NAME, fetched_rdb("ours", a=1))
+    new.put(new.dump, rdb("redis"))
+    with pytest.raises(Failed, match=f"To start with the dump, add --restore {ours}$"):
+        choice_for_new(new)
+
+
+@pytest.mark.parametrize("is_trial", [True, False])
+def test_a_new_cluster_takes_nothing_over_from_the_records_of_an_earlier_one(drop_in, is_trial):
+    for port in PORTS:
+        drop_in.snapshot(port).unlink()
+    write_history(drop_in.directory, DataHistory(has_dump=False))
+    drop_in.start(Stage.CREATING, drop_in.port + is_trial)
+    record = drop_in.record
+    assert (record.own, record.node_files, record.original) == ((), {}, stamp_of(drop_in.dump))
+    assert record.keeps_path != is_trial
+
+
+def test_a_new_cluster_does_not_delete_the_dump_that_it_is_about_to_load(tmp_path):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    for port in PORTS:
+        drop_in.snapshot(port).unlink()
+    mark_opened(drop_in.directory, "")
+    assert drop_in.start(Stage.CREATING, has_dump=False).data.choice.load.path == drop_in.dump
+    assert drop_in.dump.exists()
+
+
+@pytest.mark.parametrize("origin", [Stage.CREATING, Stage.STARTING])
+def test_without_a_file_or_a_recorded_path_redis_has_saved_in_the_present_directory(new, monkeypatch, origin):
+    monkeypatch.chdir(new.home)
+    recorded = f"{new.home}/earlier/{NAME}" * (origin is Stage.CREATING)
+    for drop_in, path in ((False, recorded), (True, str(new.dump))):
+        write_dump_record(new.directory, DumpRecord(NAME, recorded))
+        new.start(origin, config_file=None, drop_in=drop_in, keeps_dump_path=False)
+        assert (new.record.redis_path, read_history(new.directory).restored) == (path, {})
+
+
+@pytest.mark.parametrize("options", [{"keeps_dump_path": True}, {"has_dump": True}])
+def test_only_a_drop_in_with_a_dbfilename_has_a_dump(new, options):
+    new.settings = ("dbfilename=",)
+    option = "--dump" if "has_dump" in options else "--keep-dump-path"
+    with pytest.raises(Failed, match=f"^{option} needs --drop-in"):
+        new.start(Stage.STARTING, **options)
+
+
+def test_another_cluster_reads_no_file_of_a_drop_in_and_holds_no_clients(drop_in):
+    (drop_in.directory / "redis-dump.json").write_text("nonsense")
+    options = UpOptions(drop_in.directory, config_file=drop_in.home / "missing", restore=(Path("backup"),))
+    plan = replace(drop_in.known(), settings=()).plan(drop_in.directory)
+    start = DumpAtStart(options, plan, Config.load(None, ()), Stage.CREATING)
+    start.examine(None, None)
+    assert (start.data.choice.takes_restore, start.holds_clients) == (True, False)
+
+
+# ---- the record that a start leaves
+
+
+def test_a_dump_that_was_due_stays_due_and_keeps_its_mode(drop_in):
+    drop_in.dump.chmod(0o604)
+    drop_in.change_record(is_outdated=True)
+    drop_in.snapshot(PORTS[1]).unlink()
+    assert not drop_in.start().defers_replicas
+    assert (drop_in.record.is_outdated, drop_in.record.took_s) == (True, -1)
+    drop_in.dump.unlink()
+    drop_in.start()
+    assert drop_in.record.access.mode == 0o604
+
+
+def test_a_dump_that_is_set_aside_is_due_again(drop_in):
+    drop_in.run_until("sunday", 5)
+    assert drop_in.loads() == ""
+    assert (drop_in.dump.exists(), drop_in.record.is_outdated) == (False, True)
+
+
+@pytest.mark.parametrize("has_dump", [True, False])
+def test_running_routers_without_a_record_get_one_unless_they_have_no_dump(drop_in, has_dump):
+    (drop_in.directory / "redis-dump.json").unlink()
+    write_history(drop_in.directory, history := DataHistory({"a": point(10)}, has_dump=has_dump))
+    drop_in.start(Stage.ADOPTING, keeps_dump_path=not has_dump)
+    record = read_dump_record(drop_in.directory)
+    assert (record and record.is_outdated, read_history(drop_in.directory)) == (has_dump or None, history)
+
+
+def test_running_routers_keep_their_path_and_only_another_file_there_is_named(drop_in):
+    (other := drop_in.home / "other").mkdir()
+    assert drop_in.start(Stage.ADOPTING, lines=[f"dir {other}"]).record == drop_in.record
+    assert drop_in.said == f"dump     {drop_in.dump}, in Redis's form"
+
+    drop_in.put(drop_in.dump, rdb("backup"))
+    drop_in.change_record(loading=str(drop_in.dump))
+    drop_in.start(Stage.ADOPTING)
+    assert "was replaced" not in drop_in.said
+
+
+@pytest.mark.parametrize("options", [{"config_file": None}, {"has_dump": False}])
+def test_a_wish_for_the_path_waits_for_a_start_that_can_look_for_redis(tmp_path, options):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    (wish := drop_in.directory / dump_at_start.WANTED_FILE).touch()
+    drop_in.start(**options)
+    assert (wish.exists(), read_history(drop_in.directory).keeps_path) == (True, False)
+    drop_in.start(has_dump=True)
+    assert (wish.exists(), drop_in.record.keeps_path) == (False, True)
+    drop_in.start(keeps_dump_path=False)
+    assert not wish.exists()
+
+
+def test_a_dump_that_moves_to_the_path_names_its_neighbours_once_and_leaves_no_old_one(tmp_path, monkeypatch):
+    monkeypatch.setattr("deploy.backups.dump_place._servers_in", lambda _: [(12, 0)])
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    drop_in.change_record(directory="its name before a move")
+    drop_in.put(tmp_path / NAME, rdb("redis"))
+    for is_first in (True, False):
+        drop_in.start(keeps_dump_path=True)
+        assert ("another Redis" in drop_in.said, f"deleted {drop_in.dump}" in drop_in.said) == (is_first,) * 2
+        assert (drop_in.dump.exists(), drop_in.record.original) == (False, stamp_of(tmp_path / NAME))
+
+
+def test_a_start_follows_the_file_of_a_redis_that_goes_on_beside_it(tmp_path):
+    drop_in = stopped_on_monday(tmp_path, keeps_path=False)
+    drop_in.put(tmp_path / NAME, rdb("redis"))
+    drop_in.start()
+    assert drop_in.record.original == stamp_of(tmp_path / NAME)
+
+
+def test_without_a_dump_a_start_says_so_and_asks_no_redis(drop_in, monkeypatch):
+    monkeypatch.setattr("deploy.backups.dump_place._servers_in", lambda _: [(12, drop_in.port)])
+    drop_in.dump.unlink()
+    drop_in.start(has_dump=False)
+    assert ("dump     none" in drop_in.said, "no longer changes" in drop_in.said) == (True, False)
+    drop_in.put(drop_in.dump, fetched_rdb("monday", a=10))
+    drop_in.start()
+    assert f"{drop_in.dump} no longer changes" in drop_in.said
+
+
+def test_on_a_full_disk_a_start_goes_on_and_the_dump_gives_way_to_the_log(drop_in, monkeypatch):
+    drop_in.settings = ("save=", "appendonly=yes")
+    monkeypatch.setattr(room, "free_bytes_at", lambda _: 100)
+    monkeypatch.setattr(dump_at_start, "write_history", Mock(side_effect=OSError(errno.ENOSPC, "full")))
+    drop_in.start()
+    assert not drop_in.dump.exists()
+    for text in (f"cannot write in {drop_in.directory}: full", "Redis's own log no longer changes"):
+        assert text in drop_in.said
+
+
+@pytest.mark.parametrize("reason", ["", "log", "key"])
+def test_a_loaded_file_is_written_anew_if_it_is_plain_or_could_lose_against_a_log(drop_in, nodes, reason):
+    settings = {"log": "appendonly=yes", "key": f"encryption-key-file={key_file(drop_in.home / 'keys', 'a')}"}
+    drop_in.settings = (settings.get(reason, "hz=10"),)
+    drop_in.put(drop_in.dump, rdb("backup"))
+    trio.run(until_ready, drop_in, drop_in.start())
+    assert (drop_in.record.is_outdated, len(nodes.saves)) == (bool(reason), 2)
+    assert ("encrypted, so" in drop_in.said) == (reason == "key")
+
+
+def test_a_launcher_that_finds_a_load_unfinished_repeats_it(drop_in, nodes):
+    drop_in.put(drop_in.dump, rdb("backup"))
+    drop_in.start()
+    trio.run(until_ready, drop_in, drop_in.start(Stage.ADOPTING))
+    assert (nodes.load.call_count, drop_in.record.loading) == (1, "")
+
+
+def test_without_a_dump_the_last_one_stays_until_a_load_has_ended(drop_in, nodes):
+    drop_in.put(backup := drop_in.home / "backup.rdb", rdb("backup"))
+    start = drop_in.start(restore=(backup,), has_dump=False)
+    assert drop_in.dump.exists()
+    trio.run(start.before_clients, cluster := drop_in.cluster())
+    assert (drop_in.dump.exists(), len(nodes.saves)) == (False, 2)
+    assert cluster.reporter.note.call_args.args[0].startswith(f"deleted {drop_in.dump}")
+
+
+def test_a_job_that_moves_the_loaded_file_away_gets_a_new_dump(drop_in, nodes):
+    drop_in.put(drop_in.dump, rdb("backup"))
+    nodes.load.side_effect = lambda *_: drop_in.dump.unlink()
+    trio.run(until_ready, drop_in, drop_in.start())
+    assert drop_in.days()[NAME] == "loaded"
+
+
+def test_lastsave_moves_before_the_clients_come_and_a_failure_is_only_a_warning(drop_in, nodes, monkeypatch):
+    start = drop_in.start()
+    monkeypatch.setattr(dump_at_start, "time", SimpleNamespace(time=lambda: 2**32))
+    trio.run(start.before_clients, drop_in.cluster())
+    assert drop_in.record.saved_s == 2**32
+
+    drop_in.snapshot().unlink()
+    nodes.failing = PORTS[0]
+    trio.run(start.before_clients, cluster := drop_in.cluster())
+    assert "node-7000 cannot save" in cluster.reporter.note.call_args.args[0]

@@ -1,6 +1,7 @@
 """Without a majority, a backup has the best copy of each shard, and says what it lacks."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +14,8 @@ from deploy.backups.backup import save
 from deploy.backups.backup_files import find_source
 from deploy.backups.survivors import begin_salvage
 from gossip.recovery_messages import DataCopy
+from gossip.recovery_plan import ShardPlan, plan_shards
+from gossip.topology import ShardView
 from gossip.votes import VOTERS, VoterSet
 from tests.deploy.backups.parts import Progress
 from tests.node.follow.clusters import run, start_ours
@@ -49,6 +52,8 @@ async def test_the_slots_of_a_lost_shard_are_named_and_restorable_as_empty(nurse
     await run(first, "SET a 1", "SET b 1", "SET {b}c 1")
     assert await begin_salvage(first, Progress()) == []
     outage = Outage(await survey_members(first), monkeypatch)
+    without_slots = ShardPlan(ShardView("new"), (), (), "")
+    monkeypatch.setattr(module, "plan_shards", lambda found: (*plan_shards(found), without_slots))
 
     async def salvage(name):
         await save(first, tmp_path / name, reported := Progress(), salvages=True)
@@ -63,6 +68,11 @@ async def test_the_slots_of_a_lost_shard_are_named_and_restorable_as_empty(nurse
     assert await salvage("first") == ([("0-16383", 2)], "8192-16383")
     outage.leave(first, second, offset=-1, keys=0)
     assert await salvage("second") == ([("0-16383", 1)], "0-8191")
+
+    await run(second, "ACL SETUSER default -backup")
+    outage.leave(first, second)
+    with pytest.raises(Failed, match="no permissions"):
+        await begin_salvage(first, Progress())
 
     outage.leave(first, offset=-1, keys=0)
     with pytest.raises(Failed, match="no node that answers has data"):
@@ -88,3 +98,8 @@ async def test_of_two_copies_the_later_one_is_saved(nursery, tmp_path, monkeypat
 
 async def test_silence_is_left_to_the_ordinary_backup():
     assert await begin_salvage(Address("127.0.0.1", free_port()), Progress()) == []
+
+
+def test_only_the_copy_that_would_be_saved_counts_as_data():
+    copies = (Mock(copy=DataCopy()), Mock(copy=DataCopy(keys=7)))
+    assert not module._has_data(ShardPlan(ShardView("s"), (), copies, ""))

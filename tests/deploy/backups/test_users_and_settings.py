@@ -1,14 +1,15 @@
 """A restore gives users exactly the backup's rights, and applies no setting that costs keys."""
 
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from client.errors import Failed
 from client.login import Login, log_in_as
+from deploy.backups import users_and_settings as module
 from deploy.backups.backup import save
-from deploy.backups.backup_files import find_source
-from deploy.backups.users_and_settings import apply_state, missing_state, name_left_out
+from deploy.backups.backup_files import BackupSource, find_source
+from deploy.backups.users_and_settings import apply_state, check_users_last, missing_state, name_left_out
 from node.backups.cluster_state import ClusterState
 from tests.node.follow.clusters import start_ours
 from tests.support.in_process import call, pipeline, start_node
@@ -91,3 +92,22 @@ async def test_a_setting_that_would_evict_is_left_out(member):
     with pytest.raises(Failed, match=r"but not the user bad.*the setting maxmemory=5000000"):
         await apply_state(member, state, Mock())
     assert await pipeline(member, "CONFIG GET timeout", "DBSIZE") == [[b"timeout", b"777"], 1]
+
+
+async def test_a_drop_in_with_a_file_gets_the_settings_there_and_no_users(member, tmp_path, monkeypatch):
+    await check_users_last(member, {"shop": "on"})
+    monkeypatch.setattr(module, "directory_with_conf", AsyncMock(return_value=tmp_path))
+    monkeypatch.setattr(module, "write_to_conf", write_to_conf := AsyncMock())
+    await check_users_last(member, {})
+    with pytest.raises(Failed, match=r"nothing was changed.*\nuser shop on"):
+        await check_users_last(member, {"shop": "on"})
+
+    await apply_state(member, ClusterState(settings={"timeout": "777"}), Mock())
+    monkeypatch.setattr(module, "check_parameters", AsyncMock(return_value=["it evicts"]))
+    with pytest.raises(Failed, match="it evicts"):
+        await apply_state(member, ClusterState(settings={"maxmemory": "1"}), Mock())
+    write_to_conf.assert_called_once_with(tmp_path, {"timeout": "777"})
+
+
+async def test_the_file_of_another_server_has_no_users_or_settings():
+    assert await missing_state(None, BackupSource("dump.rdb", ())) == ClusterState()
