@@ -30,7 +30,9 @@ from tests.support.waiting import until
 
 
 @pytest.fixture
-async def drop_in(nursery, tmp_path):
+async def drop_in(nursery, tmp_path, monkeypatch):
+    """Its router begins no save by itself, which would race with those of the test."""
+    monkeypatch.setattr("router.dump.saver.next_beat_ms", lambda now_ms, _: now_ms + 3_600_000)
     made = await RunningDropIn(tmp_path).start(nursery)
     made.address = await made.start_router(nursery)
     return made
@@ -100,7 +102,7 @@ async def test_a_save_that_has_not_happened_is_an_error(drop_in):
     assert (await info(drop_in))["rdb_last_bgsave_status"] == "err"
     assert "cannot write" in (await info(drop_in, "cluster"))["grapevine_dump_failure"]
 
-    drop_in.change_record(failures=0, trouble="", loading="keeps the router from saving")
+    drop_in.change_record(failures=0, trouble="")
     assert "grapevine_dump_failure" not in await info(drop_in, "cluster")
     (drop_in.directory / RECORD_FILE).write_text("nonsense")
     assert RECORD_FILE in (await call(drop_in.address, "SAVE")).text
