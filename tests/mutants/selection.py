@@ -95,7 +95,8 @@ def diagnostic_lines(source: str) -> set[int]:
             case ast.Assert() | ast.Expr(ast.Call(ast.Attribute(ast.Name("log")))):
                 return True
             case ast.If():
-                return all(map(is_diagnostic, [*node.body, *node.orelse]))
+                acts = any(isinstance(each, ast.Await) for each in ast.walk(node.test))
+                return not acts and all(map(is_diagnostic, [*node.body, *node.orelse]))
         return False
 
     nodes = filter(is_diagnostic, ast.walk(ast.parse(source)))

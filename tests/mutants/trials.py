@@ -30,6 +30,7 @@ from mutmut.mutation.trampoline import set_mutant_under_test
 from tests.mutants.selection import Mutant
 
 HANG_FACTOR, HANG_EXTRA_S = 2, 2  # a test hangs after this multiple of its usual time, plus this
+PATIENCE = 5  # times that limit in a second trial, because threads and children also wait for a processor
 _FAILED, _PASSED, _HUNG, _BROKEN = 1, 35, 36, 37
 _VERDICTS = {
     _PASSED: "survived",
@@ -76,6 +77,7 @@ class _Trial:
     tests: Sequence[_Test]
     progress: memoryview
     directory: Path
+    patience: int
 
 
 class Trials:
@@ -138,9 +140,10 @@ class Trials:
         if verdict != "survived":
             pytest.exit(f"{tests[trial.progress[0]].item.nodeid} fails in its second run ({verdict})", 1)
 
-    def _begin(self, planted: Planted, tests: Sequence[_Test]) -> None:
+    def _begin(self, planted: Planted, tests: Sequence[_Test], patience: int = 1) -> None:
         job = min(set(range(self._jobs)) - {each.job for each in self._running.values()})
-        trial = _Trial(job, planted, tests, memoryview(mmap.mmap(-1, 4)).cast("I"), Path(tempfile.mkdtemp()))
+        progress = memoryview(mmap.mmap(-1, 4)).cast("I")
+        trial = _Trial(job, planted, tests, progress, Path(tempfile.mkdtemp()), patience)
         if (pid := os.fork()) == 0:
             _live(trial, self._jobs)
         self._running[pid] = trial
@@ -155,6 +158,10 @@ class Trials:
 
     def _judge_next(self) -> None:
         trial, verdict = self._wait()
+        if verdict == "timeout" and trial.patience == 1:
+            self._begin(trial.planted, trial.tests, PATIENCE)
+            return
+
         if verdict == "killed":
             self._kill_times[trial.planted.function][trial.tests[trial.progress[0]].item] = time.monotonic()
         self._judge(trial.planted.mutant, verdict)
@@ -204,16 +211,16 @@ def _run_tests(trial: _Trial) -> int:
         session.config.option.tbstyle = "no"
         session.config._tmp_path_factory._basetemp = trial.directory
         trial.progress[0] = number
-        _limit_time(test.usual_s)
+        _limit_time(test.usual_s, trial.patience)
         test.item.ihook.pytest_runtest_protocol(item=test.item, nextitem=following)
         if session.testsfailed or unraised:  # with -x, pytest has ended all fixtures
             return _FAILED
     return _PASSED
 
 
-def _limit_time(usual_s: float) -> None:
+def _limit_time(usual_s: float, patience: int) -> None:
     """Waiting for a processor is not hanging: on a busy machine, survivors would count as killed."""
-    end_s = _own_time_s() + HANG_FACTOR * usual_s + HANG_EXTRA_S
+    end_s = _own_time_s() + patience * (HANG_FACTOR * usual_s + HANG_EXTRA_S)
     signal.signal(signal.SIGALRM, lambda *_: _own_time_s() > end_s and os._exit(_HUNG))
     signal.setitimer(signal.ITIMER_REAL, HANG_EXTRA_S, 0.25)
     # No handler runs during a loop in compiled code.

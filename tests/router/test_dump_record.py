@@ -1,12 +1,13 @@
 """The dump takes the place of the last one, whatever the system refuses."""
 
 import errno
+import hashlib
 import os
 
 import pytest
 
 from node.snapshots.disk import Files, FreshFile
-from router.dump.record import DumpRecord, install, read_dump_record
+from router.dump.record import DumpRecord, install, read_dump_record, stamp_of
 
 
 class MountedFile(Files):
@@ -57,3 +58,8 @@ def test_a_linked_backup_keeps_its_content(dump, link):
     link(backup, dump)
     save(dump, Files(), b"ours")
     assert (backup.read_bytes(), dump.read_bytes()) == (b"Redis's", b"ours")
+
+
+def test_the_digest_of_a_small_file_is_the_one_that_records_have_stored(tmp_path):
+    (path := tmp_path / "dump.rdb").write_bytes(b"REDIS")
+    assert stamp_of(path).digest == hashlib.sha256(b"5 REDISREDIS").hexdigest()

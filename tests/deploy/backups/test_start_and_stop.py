@@ -1200,3 +1200,13 @@ def test_lastsave_moves_before_the_clients_come_and_a_failure_is_only_a_warning(
     nodes.failing = PORTS[0]
     trio.run(start.before_clients, cluster := drop_in.cluster())
     assert "node-7000 cannot save" in cluster.reporter.note.call_args.args[0]
+
+
+def test_only_a_start_without_routers_lets_the_dump_give_way(drop_in, monkeypatch):
+    monkeypatch.setattr(dump_at_start, "give_way", give_way := AsyncMock(return_value=""))
+    (drop_in.directory / dump_at_start.RECORD_FILE).unlink()
+    drop_in.start(Stage.ADOPTING)
+    give_way.assert_not_called()
+
+    drop_in.start()
+    give_way.assert_called_once()

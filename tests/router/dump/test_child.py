@@ -1,12 +1,15 @@
 """The child that converts: its results, its failures, and its end."""
 
 import errno
+import gc
 import os
+import resource
 import signal
 import socket
 import subprocess
 import sys
 import threading
+from contextlib import suppress
 
 import pytest
 import trio
@@ -116,3 +119,30 @@ def test_it_ends_with_a_killed_parent():
     """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60, check=False)
     assert done.returncode == -signal.SIGKILL  # the child held the output's pipe too
+
+
+async def test_it_collects_no_garbage_of_its_parent_which_could_close_a_descriptor():
+    inherited = [[]]
+
+    async def work():
+        return str(any(each is inherited for each in gc.get_objects()))
+
+    assert await run_in_child(work, []) == "False"
+
+
+async def test_it_starts_with_the_last_two_descriptors(monkeypatch):
+    async def work():
+        return "done"
+
+    def fork_at_the_limit():
+        if (pid := fork()) == 0:
+            limit = 1 + max(map(int, os.listdir("/proc/self/fd")))
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+            with suppress(OSError):
+                while True:
+                    os.dup(0)
+        return pid
+
+    fork = os.fork
+    monkeypatch.setattr(os, "fork", fork_at_the_limit)
+    assert await run_in_child(work, []) == "done"

@@ -20,7 +20,7 @@ from router.dump.conversion import SlotsMoving, Sources, fill_dump
 from router.dump.history import DataHistory, read_history, write_history
 from router.dump.node_files import find_node_files
 from router.dump.record import cannot_write_dump, install, read_dump_record, stamp_of
-from router.dump.replacing import give_way, pass_other_file
+from router.dump.replacing import give_way, pass_other_file, with_later_dump
 from tests.support.dump_files import FILES, HISTORY, NAME, DropInFiles, fetched_rdb, point, rdb
 
 
@@ -427,3 +427,9 @@ def test_a_file_at_the_path_of_redis_is_abandoned_only_if_our_dump_is_elsewhere(
     assert (dumped.record.abandoned_path, elsewhere.abandoned_path) == ("", str(dumped.dump))
     dumped.dump.unlink()
     assert elsewhere.abandoned_path == ""
+
+
+async def test_a_dump_that_a_job_has_moved_away_leaves_the_record_as_it_is(dumped):
+    dumped.dump.unlink()
+    assert dumped.record.own
+    assert await with_later_dump(dumped.directory, dumped.record, FILES, {}) == dumped.record
