@@ -260,8 +260,8 @@ class _Start:
         plan = self._before
         assert plan is not None
         lacks_router = plan.kind is ClusterKind.DROP_IN and f"router-{plan.router_port}" not in self._running
-        was_restoring = (self._directory / MARK_FILE).exists()
-        if (lacks_router or was_restoring) and not was_opened(plan):
+        lacks_backup = bool(self._options.restore) or (self._directory / MARK_FILE).exists()
+        if (lacks_router or lacks_backup) and not was_opened(plan):
             raise Failed(
                 f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
                 f" run grapevine down --dir {self._directory}, and repeat that start"

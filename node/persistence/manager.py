@@ -65,7 +65,7 @@ BUSY_RETRY_MS: Final = 100
 PROXIED_STEP_US: Final = 300
 PROXIED_STEP_SHARE: Final = 0.1
 AWAITED_PRESSURE: Final = 0.3  # steps then get about two thirds of the time
-OVERRUNS_MAX: Final = 3  # then a save counts as failed, so that alerts tell of the ageing file
+OVERRUNS_MAX: Final = 3  # then the save fails, and the next one succeeds because writes are refused
 FLUSHALL_MS: Final = 1_000  # how long the reply to FLUSHALL waits for the new snapshot file
 IN_PROGRESS: Final = "ERR Background save already in progress"
 IN_PIECES: Final = "ERR this node has only a part of its data just now: the file would lose the rest"
@@ -113,7 +113,6 @@ class _SaveStatus:
     tried_ms: int
     took_s: int = -1
     trouble: str = ""  # why the last save has failed
-    is_overrun: bool = False  # the clients were too fast for it, and the disk is not to blame
     saves: int = 0
     without_rules: bool = False  # there were no `save` rules when the last file was written
     failures: int = 0  # consecutive failures
@@ -251,8 +250,9 @@ class Persistence(DataFiles):
 
     @property
     def _save_stops_writes(self) -> bool:
-        has_bad_disk = not self._status.good and not self._status.is_overrun
-        return has_bad_disk and bool(self._rules) and self._config.flag("stop-writes-on-bgsave-error")
+        return (
+            not self._status.good and bool(self._rules) and self._config.flag("stop-writes-on-bgsave-error")
+        )
 
     @property
     def failure(self) -> str:
@@ -305,7 +305,7 @@ class Persistence(DataFiles):
         if self._save is not None:
             self.hurry_save()
             return False
-        if not self._status.good and not self._status.is_overrun and self._tried_offset == offset:
+        if not self._status.good and self._tried_offset == offset:
             return True  # `stop-writes-on-bgsave-error` decides whether a primary takes slots then
         self._tried_offset = offset
         self.save_beside()
@@ -715,7 +715,6 @@ class Persistence(DataFiles):
                 save.later.snapshot.close()
 
         status.trouble = trouble
-        status.is_overrun = save.overruns == OVERRUNS_MAX
         status.failures = status.failures + 1 if trouble else 0
         if written is None:
             log.error("%s. The old file, if there is one, is unchanged", trouble)

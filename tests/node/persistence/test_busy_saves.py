@@ -1,4 +1,4 @@
-"""Only the disk can stop writes: a save that clients outrun hurries, or begins again."""
+"""A save that clients outrun hurries, or begins again."""
 
 import threading
 
@@ -7,6 +7,7 @@ import trio
 
 from client.call import connect
 from client.resp import ErrorReply
+from node.persistence.manager import OVERRUNS_MAX
 from node.snapshots.paced_snapshot import open_snapshots
 from node.snapshots.saving import HURRY_FILL
 from tests.support.in_process import call, start_node
@@ -71,18 +72,12 @@ async def test_a_save_that_is_overrun_begins_again(nursery, tmp_path, monkeypatc
     assert (info(node, "rdb_last_bgsave_status"), info(node, "rdb_changes_since_last_save")) == ("ok", 0)
 
 
-@pytest.mark.parametrize(
-    ("command", "field"),
-    [("BGSAVE", "rdb_last_bgsave_status"), ("CONFIG SET appendonly yes", "aof_last_bgrewrite_status")],
-)
-async def test_a_file_that_is_always_overrun_fails_but_stops_no_write(nursery, tmp_path, command, field):
-    node, address = await start_node(nursery, tmp_path, *SETTINGS)
+async def test_a_save_that_is_always_overrun_fails_in_the_end(nursery, tmp_path, caplog):
+    node, address = await start_node(nursery, tmp_path, *SETTINGS, "stop-writes-on-bgsave-error=no")
     await write_all(address)
-    await call(address, command)
-    await outrun(address, lambda: info(node, field) == "err")
-
-    assert info(node, "grapevine_disk_failure") == ""
-    assert not isinstance(await call(address, "SET a 1"), ErrorReply)
+    await call(address, "BGSAVE")
+    await outrun(address, lambda: info(node, "rdb_last_bgsave_status") == "err")
+    assert caplog.text.count("the save begins again") == OVERRUNS_MAX - 1
 
 
 @pytest.mark.parametrize("value_bytes", [64 << 10, 2 << 20])
