@@ -239,5 +239,12 @@ class Seal:
             raise PeerError("replay", "it is a replay")
 
 
+def load_cipher() -> None:
+    """Call it before a fork. Otherwise each member takes several MB to set the library up."""
+    seal = Seal(bytes)
+    seal.use(Keyring((bytes(32),)))
+    seal.open(seal.close(b"", "", DATAGRAM), "", datagram=True)
+
+
 def _associated(header: bytes, cluster: str) -> bytes:
     return header if header[1] == MEETING else header + bytes.fromhex(cluster)

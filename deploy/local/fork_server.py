@@ -34,6 +34,7 @@ from deploy.local.heap_gaps import fill_gaps
 from deploy.local.loaded_files import LoadedFiles
 from deploy.local.processes import ProcessKey, identify, show_own_arguments
 from deploy.local.spawn import grapevine_argv
+from gossip.sealing import load_cipher
 from node.engine.data.accounts import trim_malloc
 from node.lifecycle.preload import AT_START_OR_NEVER, preload
 
@@ -89,6 +90,7 @@ class ForkServer:
         """
         for module in (*PROGRAM, *(ON_DEMAND if outlives_upgrade else ())):
             import_module(module)
+        load_cipher()
         kept = preload()
         files = None if outlives_upgrade else LoadedFiles(each.path for each in kept.values())
         fill_gaps()
