@@ -4,7 +4,7 @@ This module fetches and parses the views. health.py judges them.
 """
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -379,6 +379,14 @@ async def call_as_tool(address: Address, *words: str, timeout_ms: float = TIMEOU
     async with connect(address, timeout_ms) as connection:
         _, reply = await connection.pipeline([POLLING, encode_command(*words)])
     return reply
+
+
+async def ask_each(members: Views, ask: Callable[[NodeView], Awaitable[None]]) -> None:
+    """Runs `ask` concurrently for the members that have answered."""
+    async with trio.open_nursery() as nursery:
+        for each in members.values():
+            if isinstance(each, NodeView):
+                nursery.start_soon(ask, each)
 
 
 async def observe_all(

@@ -30,7 +30,6 @@ from dataclasses import KW_ONLY, dataclass, field, fields
 from enum import Enum
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Literal
 
 from client.errors import Failed
@@ -233,7 +232,7 @@ class ClusterPlan(ClusterSettings):
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "kind", ClusterKind.of(self))
-        object.__setattr__(self, "values", MappingProxyType(by_key(self.settings)))
+        object.__setattr__(self, "values", by_key(self.settings))
 
         needs_cluster = self.replicas or self.router_port or self.plain
         if self.kind is ClusterKind.MEMCACHED and needs_cluster:

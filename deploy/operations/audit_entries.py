@@ -7,9 +7,8 @@ from typing import Any, Final, TypeAlias
 
 from client.call import connect
 from client.connection import NoAnswer
-from client.inspection.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views, ask_each
 from client.resp import ErrorReply, Reply
-from deploy.following.side import for_each
 from node.engine.requests.reply import POLL_NAME
 from node.recorders.audit_log import REFUSED, Entry
 
@@ -39,7 +38,7 @@ async def collect(members: Views) -> tuple[list[Line], list[str]]:
         for entry in filter(None, map(_read_entry, reply if isinstance(reply, list) else ())):
             lines.append((str(view.address), view.role == "router", entry))
 
-    await for_each((each for each in members.values() if isinstance(each, NodeView)), ask)
+    await ask_each(members, ask)
     return lines, sorted(failures)
 
 

@@ -12,7 +12,7 @@ import trio
 from client.call import call_ok
 from client.errors import Failed
 from client.inspection.discovery import members_at
-from client.inspection.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views, ask_each
 from client.settings import (
     REDIS_CONF,
     check_at,
@@ -25,7 +25,6 @@ from client.settings import (
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
-from deploy.following.side import for_each
 from deploy.local.orders import order
 from node.config.cluster_parameters import shared_parameter, shared_values
 from node.config.config import SetError, describe_unknown
@@ -66,7 +65,7 @@ async def read_settings(members: Views, names: Sequence[str]) -> tuple[dict[str,
         except Failed as error:
             silent[str(view.address)] = str(error)
 
-    await for_each((each for each in members.values() if isinstance(each, NodeView)), ask)
+    await ask_each(members, ask)
     found = {name: Setting(decided.get(name), _by_value(name, present)) for name in names or sorted(decided)}
     return found, silent
 

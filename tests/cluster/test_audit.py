@@ -155,9 +155,8 @@ def test_the_command_asks_and_obeys_the_users_rules(cluster: LocalCluster) -> No
     client.mset({b"user:1\xff\n": 1, "user:10": 1, "user:2": 1, "other": 1})
     words = ("delete", "--match", "user:*", "--port", str(cluster.router_port), "--user", "team")
     asked = grapevine(*words)
-    assert asked.stdout.endswith(
-        '3 keys match in database 0, such as\n  user:10\n  "user:1\\xff\\x0a"\nDelete? Type yes: '
-    )
+    assert asked.stdout.endswith('3 keys match in database 0, such as\n  user:10\n  "user:1\\xff\\x0a"\n')
+    assert "To delete, add --yes" in asked.stderr
     assert (asked.returncode, client.dbsize()) == (1, 4)
     done = grapevine(*words, "--yes")
     assert "deleted 2 keys, and left 1 that this user may not delete" in done.stderr

@@ -16,11 +16,13 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
+CACHE = ("maxmemory=8mb", "maxmemory-policy=allkeys-s3fifo")
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     ports = free_ports(5)
-    settings = (f"http-port={ports[0]}", "router-mode=proxy", "appendonly=no", "maxmemory=8mb")
+    settings = (f"http-port={ports[0]}", "router-mode=proxy", "appendonly=no", *CACHE)
     with running_cluster(tmp_path_factory.mktemp("usage"), shards=2, settings=settings) as cluster:
         cluster.urls = [f"http://127.0.0.1:{port}" for port in ports]
         share(cluster.node(cluster.router_port))
@@ -90,7 +92,7 @@ def test_all_views_agree_on_the_forecast(cluster):
 
 
 def test_a_stand_alone_node_gets_advice_once_it_is_read():
-    with NodeServer("--set=maxmemory=8mb") as node, redis.Redis(port=node.port) as client:
+    with NodeServer(*(f"--set={each}" for each in CACHE)) as node, redis.Redis(port=node.port) as client:
         assert output("advise", port=node.port).startswith("Too few reads")
         share(client)
         text = output("advise", "--target", "99%", port=node.port)

@@ -74,6 +74,13 @@ def test_the_help_of_up_does_not_load_the_launcher() -> None:
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 
 
+def test_the_launcher_does_not_load_the_commands_of_a_node() -> None:
+    """In a small container, they would take half of the room for data."""
+    code = "import sys, deploy.commands.plain_screen, deploy.operations.starting"
+    code += "; sys.exit('node.commands' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
+
+
 def test_the_command_imports_nothing_a_node_does_not_need() -> None:
     heavy = {"rich", "trio", "deploy.commands", "deploy.local.launcher", "bench.compare"}
     code = f"import sys, deploy.cli; print({heavy} & set(sys.modules))"

@@ -52,6 +52,17 @@ def test_failed_saves_leave_nothing_that_grows(dump):
     assert len(read_dump_record(dump.parent).own) == 2
 
 
+def test_the_kept_copy_stays_if_a_failed_save_has_lost_the_original(dump):
+    class LosingFile(Files):
+        def replace(self, _source, target):
+            target.unlink()
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    with pytest.raises(OSError, match="Input/output"):
+        save(dump, LosingFile(), b"ours")
+    assert [each.read_bytes() for each in dump.parent.glob("dump.rdb*")] == [b"Redis's"]
+
+
 @pytest.mark.parametrize("link", [os.link, os.symlink])
 def test_a_linked_backup_keeps_its_content(dump, link):
     backup = dump.rename(dump.with_name("monday.rdb"))
