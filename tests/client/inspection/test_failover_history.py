@@ -6,8 +6,8 @@ import trio
 from client.inspection.failover_history import parse_accounts
 from client.resp import ErrorReply, Reply
 from client.topology import Address, BadView
+from deploy.commands.main import main
 from deploy.commands.screen import Screen
-from deploy.commands.status import failovers
 from tests.support.in_process import call, start_node
 
 NODE = Address("127.0.0.1", 7000)
@@ -58,5 +58,6 @@ async def test_a_log_that_the_user_may_not_read_is_not_an_empty_one(nursery, tmp
     _, address = await start_node(nursery, tmp_path)
     for rule, status, shown in (("+@all", 0, "no failovers yet"), ("-@admin", 1, "NOPERM")):
         await call(address, f"ACL SETUSER default {rule}")
-        assert await trio.to_thread.run_sync(lambda: failovers(address, Screen(), as_json=False)) == status
+        words = ["status", "--failovers", "--port", str(address.port)]
+        assert await trio.to_thread.run_sync(main, words) == status
         assert shown in "".join(capsys.readouterr())
