@@ -324,8 +324,9 @@ def test_its_nodes_evict_within_one_container(tmp_path, container, shards):
         enter = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', container / "cgroup.procs"]
         subprocess.run([*enter, *grapevine_argv(words)], check=True)
 
+    settings = ["--set", "maxmemory=400mb", "--set", "maxmemory-policy=allkeys-s3fifo"]
     with (
-        launching.launched(tmp_path, ["--shards", str(shards), "--set", "maxmemory=400mb"], run),
+        launching.launched(tmp_path, ["--shards", str(shards), *settings], run),
         client() as cache,
     ):
         for prefix in ("{one shard}", "all shards"):

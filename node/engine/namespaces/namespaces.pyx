@@ -104,7 +104,9 @@ cdef bytes _refuse(Evictor evictor, Account account, Verdict verdict):
 
     cdef bytes advice = ADVICE.get(evictor.policy_name, b"") if account.evicts else b""
     if verdict == AT_QUOTA:
-        return b"OOM command not allowed: namespace '%b' is at its quota (%d bytes), and cannot evict.%b" % (name, account.quota_bytes, advice)
+        return b"OOM command not allowed: namespace '%b' is at its quota (%d bytes), and cannot evict.%b" % (
+            name, account.quota_bytes, advice
+        )
     return b"OOM command not allowed: memory is full, and nothing is left to evict for namespace '%b'.%b" % (name, advice)
 
 
