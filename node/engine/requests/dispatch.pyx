@@ -57,7 +57,6 @@ cdef enum:
     MEMCACHED_LINE_BYTES = 1024  # enough for an `mg` with all its flags
 
 cdef bytes WAIT = b""
-cdef bint _withholds_data = False
 
 # `get`, `gets`, `bget`, an `mg` that neither touches nor creates its item, and the four gets of the binary protocol.
 cdef object MEMCACHED_READ = re.compile(rb" *(gets? |bget |mg +[^ \n]+( +[^TN \n][^ \n]*)* *\n)|\x80[\x00\x09\x0c\x0d]")
@@ -65,8 +64,8 @@ cdef object MEMCACHED_READ = re.compile(rb" *(gets? |bget |mg +[^ \n]+( +[^TN \n
 
 def withhold_data(bint withholds):
     """Unlike `Engine.loading`, it lets a cluster form, replicate and save (node/lifecycle/restore_mark.py)."""
-    global _withholds_data
-    _withholds_data = withholds
+    global withholds_data
+    withholds_data = withholds
 
 
 cdef int dispatch_command(Session session, Command command, bint has_modes) except -1:
@@ -87,9 +86,9 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
         return DISPATCHED
 
     flags = command.flags
-    if _withholds_data and _uses_data(command, flags) and not flags & FLAG_LOADING:
-        return session._reject(command, b"LOADING Redis is loading the dataset in memory")
     if has_modes:
+        if withholds_data and _uses_data(command, flags) and not flags & FLAG_LOADING:
+            return session._reject(command, b"LOADING Redis is loading the dataset in memory")
         if flags & FLAG_ADMIN and session.is_metered and "members_only" in command.spec.internal_flags:
             session.is_metered = False  # it passes on what a client has asked of another member
         if _waits_for_disk(session, command):
