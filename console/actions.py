@@ -195,6 +195,7 @@ def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
         row.kind.parse(value, row.default)
     except BadValue as error:
         raise ActionFailed(f"{name}: {error}") from None
+
     is_cluster, why = member_with_settings(members) is not None, why_not_shared(row)
     if is_cluster and why and (name == "zone" or "announce-" in name or name.endswith("-port")):
         raise ActionFailed(f"{name} cannot be set for a whole cluster: {why}")  # it tells the members apart
@@ -208,6 +209,7 @@ def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
             f" grapevine config reset {name} takes that back.",
             partial(_set_in_cluster, name, value, members),
         )
+
     silent = [str(where) for where, each in members.items() if isinstance(each, str)]
     targets = [where for where, each in members.items() if isinstance(each, NodeView)]
     text = (

@@ -163,7 +163,7 @@ class Seal:
         """Switches to these keys. The replay windows are kept, so a key change allows no replays."""
         ciphers: dict[bytes, AESGCM] = {}
         if any(key is not None for key in keyring.keys):
-            # Imported here because the library takes several MB, which a cluster without keys can save.
+            # Imported here because the library takes several MB, which a member without keys can save.
             from cryptography.exceptions import InvalidTag  # noqa: PLC0415
             from cryptography.hazmat.primitives.ciphers import aead  # noqa: PLC0415
 

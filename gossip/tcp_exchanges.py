@@ -260,6 +260,7 @@ class TcpExchanges:
             raise PeerError("cluster", "this member was removed from its cluster")
         if ours.replaced:
             raise MeetRefused(f"this member {meeting.REPLACED}")
+
         async with await self._connect(address) as stream:
             reader = self._reader(stream)
             mine = self._host.records()[0]
@@ -267,18 +268,21 @@ class TcpExchanges:
                 mine, ours.alone, ours.owns_slots, automatic, ours.has_several_seeds, approach.offer
             )
             await self._send_request(stream, request, approach.codec)
+
             envelope = await _read(reader, approach.codec, self._config.frame_bytes_max)
             answer, other = envelope.message, envelope.sender
             if not isinstance(answer, MeetAnswer):
                 raise PeerError("type", f"a meeting was answered with {type(answer).__name__}")
             if other == mine.member:
                 return other
+
             if answer.verdict == meeting.REFUSED:
                 raise MeetRefused(answer.text)
             if answer.verdict == meeting.BUSY and answer.text:
                 raise PeerError("cluster", answer.text)
             if answer.verdict == meeting.BUSY:
                 raise TryAgain(f"{address[0]}:{address[1]} is joining another cluster right now")
+
             if answer.verdict == meeting.ADOPT_MINE:
                 keyring = offered_keys(answer.keys) or approach.expected
                 await self._adopt(stream, reader, envelope.cluster, keyring)
@@ -286,6 +290,7 @@ class TcpExchanges:
                 await self._swap(stream, reader)
             elif answer.verdict != meeting.ADOPTING_YOURS:
                 raise PeerError("type", f"a meeting was answered with the verdict {answer.verdict!r}")
+
         if answer.verdict == meeting.ADOPTING_YOURS:
             self._hosting += 1  # the answerer adopts our current cluster id, so we must keep it
             try:
@@ -442,6 +447,7 @@ class TcpExchanges:
         )
         verdict, text = meeting.judge_meeting(asker, self._meeting_side(), automatic=asked.automatic)
         answer = MeetAnswer(verdict, text, self._host.records()[0])
+
         if verdict == meeting.ADOPT_MINE:
             self._hosting += 1
             try:
@@ -454,9 +460,11 @@ class TcpExchanges:
             finally:
                 self._hosting -= 1
             return
+
         if verdict != meeting.ADOPTING_YOURS:
             await self._send_request(stream, answer, approach.codec)
             return
+
         self._promised = True
         try:
             await self._send_request(stream, answer, approach.codec)

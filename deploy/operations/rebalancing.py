@@ -78,12 +78,14 @@ async def _balance_slots(
             f"--use-empty would make {len(wanted)} shards, and the cluster would return to its"
             f" wanted shape of {shape.shards}. Use grapevine scale --shards N, or send CLUSTER SHAPE NONE"
         )
+
     primaries, measure = [view.address for view in views.values() if view.owned], MEASURES[by]
     weights = await slot_weights(primaries, measure) if measure else None
     moves = plan_moves(owned, [node.id for node in wanted], weights)
     if not moves:
         reporter.note(f"all {len(wanted)} shards are already balanced")
         return
+
     check_copies(missed_replicas(views.values(), moves))
     crowding = await check_moves(views.values(), nodes, moves)
     await show_moves(reporter, nodes, moves, views)

@@ -95,6 +95,7 @@ async def scale(
             shape = Shape(
                 there.shards if shards is None else shards, there.replicas if replicas is None else replicas
             )
+
             found = await forecast(plan, record, shape)
             reporter.note(f"there are {shape} already" if found is None else found.text)
             if found is not None:
@@ -106,6 +107,7 @@ async def scale(
                 findings += check_outside_replicas(found.views, shape.shards)
                 if not await is_accepted(reporter, findings, stop, has_warned=found.lacks_room):
                     return 1
+
             if found is not None and not dry_run:
                 first, *later = found.shapes
                 await _Scaling(directory, first, reporter, found.down).run(stop, ending)

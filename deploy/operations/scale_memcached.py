@@ -52,12 +52,14 @@ def scale_nodes(
     if wanted == len(ports):
         reporter.note(f"there are {wanted} nodes already")
         return 0
+
     enter_own(directory, record.settings)
     if wanted < len(ports):
         then = _fewer(ports, wanted, ending)
     else:
         trio.run(check_new_processes, plan, wanted - len(ports))
         then = tuple(sorted([*ports, *ports_for_new_nodes(plan, wanted - len(ports))]))
+
     changed = sorted({*ports} ^ {*then})
     verb = "start" if wanted > len(ports) else "stop and lose their data"
     reporter.note(f"to {wanted} nodes: {', '.join(f'node-{port}' for port in changed)} {verb}")

@@ -163,8 +163,6 @@ class SaveProgress:
 async def stop_again(address: Address, shutdown: Sequence[str] | None = None) -> None:
     """Repeats the stop of a node that has not obeyed SIGTERM, and asks for the same last save.
 
-    A second SIGTERM could arrive during that save, and a node of 0.6.0 would then cancel it.
-
     Args:
         shutdown: the options, if it has got SHUTDOWN instead.
     """
