@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from client.resp import encode_command
 from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
+from node.engine.data.rdb_values import SnapshotOverrun
 from node.engine.requests.engine import Engine
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
 from node.replication.manager import ReplicationManager
@@ -189,6 +190,7 @@ class AppendLog:
         self._prepared_fd = -1
         self._took_s = -1
         self._good = True
+        self._is_overrun = False  # the clients were too fast for the last rewrite; the disk is not to blame
         self._rewrites = 0
         self._failures = 0
         self._has_read_manifest = False
@@ -234,7 +236,8 @@ class AppendLog:
         """Why the disk does not take the log; '' if it does. A rewrite that closes a gap is no failure."""
         if self.trouble not in ("", GAP):
             return self.trouble
-        return "its rewrite has failed" if self.on and not self._complete and not self._good else ""
+        has_bad_disk = not self._good and not self._is_overrun
+        return "its rewrite has failed" if self.on and not self._complete and has_bad_disk else ""
 
     def holds(self, offset: int) -> bool:
         """Whether the files have all data up to this stream offset, as safely as a reply requires."""
@@ -659,7 +662,7 @@ class AppendLog:
 
     async def _renew(self, rewrite: _Rewrite) -> None:
         """Writes a new base, and deletes the files that it replaces."""
-        trouble = ""
+        trouble, is_overrun = "", False
         try:
             if self._writer is None:
                 await self._write_base_alone(rewrite)
@@ -670,12 +673,13 @@ class AppendLog:
         except OSError as error:
             trouble = error.strerror or str(error)
         except SnapshotError as error:
-            trouble = str(error)
+            trouble, is_overrun = str(error), isinstance(error, SnapshotOverrun)
         except BadLogManifest as error:
             trouble = f"{self.manifest_path.name}: {error}; move the directory away"
         finally:
             self._rewrite = None
         self._good = not trouble
+        self._is_overrun = is_overrun
         if not trouble:
             self._failures = self._retry_ms = 0
             self._took_s = (self._clock_ms() - rewrite.began_ms) // 1000

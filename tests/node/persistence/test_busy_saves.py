@@ -80,6 +80,16 @@ async def test_a_save_that_is_always_overrun_fails_in_the_end(nursery, tmp_path,
     assert caplog.text.count("the save begins again") == OVERRUNS_MAX - 1
 
 
+async def test_a_base_of_the_log_that_is_overrun_is_no_failure_of_the_disk(nursery, tmp_path):
+    node, address = await start_node(nursery, tmp_path, *SETTINGS)
+    await write_all(address)
+    await call(address, "CONFIG SET appendonly yes")
+    await outrun(address, lambda: info(node, "aof_last_bgrewrite_status") == "err")
+
+    assert info(node, "grapevine_disk_failure") == ""
+    assert await call(address, "SET a 1") == b"OK"
+
+
 @pytest.mark.parametrize("value_bytes", [64 << 10, 2 << 20])
 async def test_old_values_fill_the_buffer_of_a_save(nursery, tmp_path, monkeypatch, value_bytes):
     node, address = await start_node(nursery, tmp_path, "rdbcompression=no")
