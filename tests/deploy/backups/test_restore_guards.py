@@ -2,6 +2,7 @@
 
 import errno
 import hashlib
+import threading
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ from deploy.backups.backup import Members, save
 from deploy.backups.backup_files import BackupSource, SnapshotFile, find_source
 from deploy.backups.log_source import PartlyRestored
 from deploy.backups.restore import RestoreWish, fill, replace_all, restore
+from deploy.backups.users_and_settings import missing_state
 from gossip.slots import slot_of
 from node.backups.cluster_state import ClusterState
 from node.backups.manifest import MANIFEST
@@ -30,6 +32,7 @@ from tests.node.follow.clusters import run, start_ours
 from tests.support.in_process import call, pipeline, start_node
 from tests.support.manifests import WHOLE
 from tests.support.views import node_views
+from tests.support.waiting import LIMIT_S, until
 
 REPLACE = RestoreOrder(replaces=True)
 ONE_DATABASE = RestoreOrder(replaces=True, databases=frozenset({0}))
@@ -446,3 +449,27 @@ def test_a_cluster_that_does_not_answer_in_time_is_not_called_whole(monkeypatch)
     cluster = Cluster(monkeypatch, {})
     monkeypatch.setattr(module, "discover", hang)
     assert (cluster.wait(), cluster.reported.notes[0].startswith("not every copy")) == (3, True)
+
+
+@pytest.mark.parametrize("step", ["keys", "users"])
+async def test_a_store_that_hangs_does_not_delay_a_cancellation(owner, monkeypatch, step):
+    source = find_source([owner.backup])
+    has_begun, may_end, has_ended = (threading.Event() for _ in range(3))
+
+    def hang(*_):
+        has_begun.set()
+        may_end.wait(LIMIT_S)
+        has_ended.set()
+        yield b""
+
+    monkeypatch.setattr(SnapshotFile, "pieces", hang)
+    async with trio.open_nursery() as reading:
+        if step == "keys":
+            reading.start_soon(module._feed, AsyncMock(), source.parts, Mock(), False)
+        else:
+            reading.start_soon(missing_state, owner.address, source)
+        await until(has_begun.is_set)
+        reading.cancel_scope.cancel()
+
+    assert not has_ended.is_set()
+    may_end.set()

@@ -5,7 +5,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from client.errors import Failed
+from client.inspection.discovery import members_at
 from client.login import Login, log_in_as
+from deploy.advice.parameter_checks import check_parameters
 from deploy.backups import users_and_settings as module
 from deploy.backups.backup import save
 from deploy.backups.backup_files import BackupSource, find_source
@@ -92,6 +94,16 @@ async def test_a_setting_that_would_evict_is_left_out(member):
     with pytest.raises(Failed, match=r"but not the user bad.*the setting maxmemory=5000000"):
         await apply_state(member, state, Mock())
     assert await pipeline(member, "CONFIG GET timeout", "DBSIZE") == [[b"timeout", b"777"], 1]
+
+
+async def test_a_limit_is_judged_with_the_policy_that_comes_with_it(member):
+    await pipeline(member, "CONFIG SET maxmemory-policy noeviction", "SETRANGE large 6000000 x")
+    members = await members_at(member)
+    tight = {"maxmemory": str(members[member].data_bytes * 102 // 100)}
+    assert await check_parameters(members, tight)
+
+    await apply_state(member, ClusterState(settings=tight | {"maxmemory-policy": "allkeys-lru"}), Mock())
+    assert await call(member, "CONFIG GET maxmemory") == [b"maxmemory", tight["maxmemory"].encode()]
 
 
 async def test_a_drop_in_with_a_file_gets_the_settings_there_and_no_users(member, tmp_path, monkeypatch):

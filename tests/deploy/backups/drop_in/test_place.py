@@ -3,16 +3,20 @@
 import os
 import shutil
 from contextlib import ExitStack
+from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
 from client.errors import Failed
-from deploy.backups.dump_at_start import WANTED_FILE
+from deploy.backups.dump_at_start import WANTED_FILE, DumpAtStart
 from deploy.backups.dump_at_stop import is_writing_dump
 from deploy.local.first_start import mark_opened
 from deploy.local.life import Stage
+from deploy.local.wanted_cluster import UpOptions
+from node.config.config import Config
 from router.dump import room
 from router.dump.history import read_history
 from router.dump.locks import LOCK_FILE, DumpLocks, Lock
@@ -246,3 +250,25 @@ def test_a_start_leaves_the_running_nodes_their_room(drop_in, nodes, monkeypatch
 def test_a_lock_that_we_may_not_see_is_no_dump_to_wait_for(drop_in):
     (drop_in.directory / LOCK_FILE).mkdir()
     assert not is_writing_dump(drop_in.directory)
+
+
+def test_a_new_proxy_without_a_configuration_of_redis_wants_no_path(new, monkeypatch):
+    monkeypatch.chdir(new.home)
+    known = new.known()
+    config = Config.load(None, known.settings)
+    start = DumpAtStart(UpOptions(new.directory), known.plan(new.directory), config, Stage.CREATING)
+
+    start.examine(None, None)
+    start.prepare(Mock())
+    assert not new.record.keeps_path
+
+
+def test_a_former_drop_in_starts_without_the_configuration_of_redis(drop_in):
+    drop_in.start()
+    known, before = replace(drop_in.known(), settings=()), drop_in.days()
+    options, config = UpOptions(drop_in.directory), Config.load(None, ())
+    start = DumpAtStart(options, known.plan(drop_in.directory), config, Stage.STARTING)
+
+    start.examine(known, None)
+    assert not start.holds_clients
+    assert drop_in.days() == before
