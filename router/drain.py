@@ -8,6 +8,7 @@
     4. Nothing more is read. The remaining clients are closed when their requests so far are answered.
 
 A closed socket stays until its client has the replies. Unread input would otherwise reset the connection.
+When the whole cluster stops, its last save waits for this. So a client then has little time to read.
 """
 
 from __future__ import annotations
@@ -47,11 +48,17 @@ Holds: TypeAlias = Callable[[Client, str, bool], bool]
 
 
 class Drain:
-    """The stop of one router. The pump and the proxy must run until `run` returns."""
+    """The stop of one router. The pump and the proxy must run until `run` returns.
 
-    def __init__(self, pump: ProxyPump, endpoints: Endpoints) -> None:
+    Args:
+        patience_s: how long replies may wait for their client to read them.
+    """
+
+    def __init__(self, pump: ProxyPump, endpoints: Endpoints, patience_s: float = math.inf) -> None:
         self._pump = pump
         self._endpoints = endpoints
+        self._patience_s = patience_s
+        self._behind: dict[Session, float] = {}  # the clients whose sockets take no more, and since when
         self._reads = True  # until the last step
         self._pools: set[Pool] = set()  # they take no pops
         self._held: set[Client] = set()  # their next request is a pop
@@ -113,6 +120,7 @@ class Drain:
                     else:  # it is only redirected
                         client.close_after_reply(STOPPING)
                 await trio.sleep(STEP_S)
+                self._close_slow_readers()
                 self._close_sockets()
 
     # --- workers --------------------------------------------------------------------------------------
@@ -171,6 +179,16 @@ class Drain:
         if is_due and not client.input_ended:
             self._pump.end_input(client)
 
+    def _close_slow_readers(self) -> None:
+        now_s = trio.current_time()
+        behind = (each for each in self._clients() if each.output_pending_bytes)
+        self._behind = {each: self._behind.get(each, now_s) for each in behind}
+
+        for client, since_s in self._behind.items():
+            if now_s - since_s > self._patience_s:
+                log.warning("closing %s, which has not read its replies, for the last save", client.address)
+                self._pump.close(client, STOPPING, b"")
+
     def _hang_up(self, fd: int) -> None:
         sock = socket.socket(fileno=fd)
         with suppress(OSError):  # the client has reset the connection
@@ -179,8 +197,10 @@ class Drain:
 
     def _close_sockets(self) -> None:
         for sock, since_s in list(self._hung_up.items()):
-            is_reading = unread_bytes(sock.fileno()) and trio.current_time() - since_s < READ_S
-            if not (is_reading or undelivered_bytes(sock.fileno())):
+            waited_s = trio.current_time() - since_s
+            is_reading = unread_bytes(sock.fileno()) and waited_s < READ_S
+            lacks_replies = undelivered_bytes(sock.fileno()) and waited_s <= self._patience_s
+            if not (is_reading or lacks_replies):
                 del self._hung_up[sock]
                 sock.close()
 

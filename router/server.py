@@ -11,6 +11,7 @@ pump as a node. It owns no slot, so the engine redirects every command with keys
 import argparse
 import gc
 import logging
+import math
 import os
 import random
 import secrets
@@ -108,6 +109,7 @@ from router.sentinel_peers import SentinelPeers
 from router.siblings.clients import SiblingClients
 from router.siblings.limits import SiblingLimits
 from router.siblings.links import SiblingLinks
+from router.time_limits import SLOW_READER_S
 from router.whole_server import WholeServer
 
 if TYPE_CHECKING:
@@ -448,7 +450,8 @@ class Router:
         timeout_s = self.config.integer("shutdown-timeout")
         self._stop_deadline_s = trio.current_time() + timeout_s
         has_left = False
-        if not stops_with_cluster(self.service.state_directory):
+        ends_cluster = stops_with_cluster(self.service.state_directory)
+        if not ends_cluster:
             self.service.set_stopping(True)
             if self._siblings is not None and await self._siblings.hand_over():
                 await SHARED.leave()
@@ -457,7 +460,7 @@ class Router:
         for listener in KEPT.held():  # their clients wait for the next router; the drain would refuse them
             self.pump.unlisten(listener.fileno())
 
-        drain = Drain(self.pump, self.endpoints)
+        drain = Drain(self.pump, self.endpoints, SLOW_READER_S if ends_cluster else math.inf)
         waited_s = await drain.relay_newcomers(timeout_s) if has_left else 0.0
         await drain.run(max(timeout_s - waited_s, 0.0))
         with trio.move_on_at(self._stop_deadline_s):

@@ -81,6 +81,7 @@ POPS_S: Final = 0.2  # new pops are held
 RECORD_S: Final = 0.5  # workers record their jobs
 PAUSE_S: Final = 1.0  # clients are closed between two requests
 UNHURRIED_S: Final = 2.0  # these steps, and time for the last replies
+SLOW_READER_S: Final = 0.5  # for a client to read its replies, if the cluster's last save waits
 
 
 def drain_scale(shutdown_timeout_s: float) -> float:

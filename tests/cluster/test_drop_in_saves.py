@@ -1,14 +1,17 @@
 """A drop-in's save encodes the data once, shows one moment, and ends under load."""
 
 import signal
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 from redis import Redis
 
 from bench.harness.probe import Probe
+from deploy.local.processes import is_alive, send_signal
+from deploy.local.record import existing_record
 from tests.cluster.asking import ask, last
 from tests.cluster.dumping import DropIn, day_at, day_in, write_day
 from tests.cluster.local import kill_leftovers
@@ -112,3 +115,33 @@ def test_a_save_under_full_load_ends(drop_in, tmp_path):
 
     with redis_on(drop_in.old_dump) as port:
         assert last(port, "DBSIZE") == load["keys"] + 1
+
+
+@pytest.mark.parametrize("how", ["SIGTERM", "SHUTDOWN"])
+def test_the_last_save_waits_for_no_client(drop_in, how):
+    drop_in.start("--set", "shutdown-timeout=600")  # a router that waited would have to be killed
+    requests = [
+        *(b"SUBSCRIBE news\r\n", b"GET large\r\n" * 100, b"GETRANGE large 0 500000\r\n"),
+        *(b"MULTI\r\nSET day never\r\n", b"SET day", b"BLPOP jobs 0\r\n", b"SET a 1\r\nWAIT 5 0\r\n"),
+    ]
+    with Redis(port=drop_in.port) as client, ExitStack() as deaf:
+        client.set("large", bytes(1 << 20))
+        for request in requests:
+            sock = deaf.enter_context(socket.socket())
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            sock.connect(("127.0.0.1", drop_in.port))
+            sock.sendall(request)
+        wait_until(lambda: client.pubsub_numsub("news") == [(b"news", 1)])
+        for _ in range(7):
+            assert client.publish("news", bytes(1 << 20)) == 1
+        write_day(drop_in.port, "monday")
+
+        launcher = existing_record(drop_in.directory).launcher
+        if how == "SIGTERM":
+            send_signal(launcher, signal.SIGTERM)
+        else:
+            client.shutdown()
+        wait_until(lambda: not is_alive(launcher))
+
+    assert "was killed" not in (drop_in.directory / "launcher.log").read_text()
+    assert day_in(drop_in.old_dump) == "monday"
