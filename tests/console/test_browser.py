@@ -835,7 +835,7 @@ def test_teams_see_what_their_memory_buys_and_make_a_namespace(
     tmp_path: Path, browser: webdriver.Chrome
 ) -> None:
     port = free_ports(3)[0]
-    settings = f"http-port={port}", "router-mode=proxy", "maxmemory=8mb"
+    settings = f"http-port={port}", "router-mode=proxy", "maxmemory=8mb", "maxmemory-policy=allkeys-s3fifo"
     with running_cluster(tmp_path, shards=2, replicas=0, settings=settings, secured=False) as shared:
         page = BrowserPage(browser, f"http://127.0.0.1:{port + 2}/console")
         page.wait("#forecast", "Too few reads")

@@ -174,9 +174,9 @@ def test_backups(local):
             station.run(command)
             local.check_keys()
         local.at_each("redis-cli FLUSHALL", "primary")
-        station.succeeds(
-            *commands("backup", "Users and settings"), replace, *commands("backup", "Replacing keys")
-        )
+        station.succeeds(*commands("backup", "Users and settings"))
+        for command in (replace, *commands("backup", "Replacing keys")):
+            station.succeeds(f"{command.partition('#')[0].strip()} --yes")  # there is no terminal to ask at
         assert "shop" in local.ask("acl users")
         local.check_keys()
 
@@ -274,14 +274,10 @@ def test_enabling_tls(local, mode):
         station.load("fill", KEYS, *plain)
         with ExitStack() as secure_clients:
             with station.losing_no_write(*plain):
-                key = f"{os.urandom(32).hex()}\n"
-                for lines in (f"none\n{key}", f"{key}none\n", key):
-                    local.use_gossip_keys(lines)
                 for port in ports:
                     own = listen.replace("7000", str(port)).replace("7100", str(port + 100))
                     station.succeeds(own)
                     parameters = re.findall(r"tls-\S+ \S+", f"{own} {encrypt}")
-                    parameters.append(f"gossip-key-file {station.home}/gossip.keys")
                     configure(station, port, *parameters)
                 local.at_each(encrypt)
                 local.ask("client kill type replica")
@@ -306,7 +302,9 @@ def test_enabling_tls(local, mode):
         station.load("check", KEYS, *(plain if by_sentinel else secure))
 
         # A new member finds the cluster with the same `join`.
+        station.run("cp -p 7000/sealed.keys gossip.keys")
         lines = [each.replace("7103", "7104") for each in parameters]
+        lines.append(f"gossip-key-file {station.home}/gossip.keys")
         processes.enter_context(supervised(station, "router", 7004, "port 0", *lines))
         wait_until(lambda: 7104 in local.ports("router"), "the new router", within_s=60)
         by_port, by_url, _ = commands(
