@@ -248,7 +248,7 @@ def down_and_up(rng: Random, look: Look) -> Step:
     if rng.random() < 0.5 or name in _settings(look):
         return Step([down, _tool(up)], touches)
     return Step(
-        [down, _tool(up, "--set", f"{name}={value}")],
+        [down, _tool(up, "--yes", "--set", f"{name}={value}")],
         [name, *(MEMORY_FACTS if name == "maxmemory" else touches)],
         lambda result: _is_in_force(result.after, name, str(value)),
         [down, _tool(up, "--set", f"{name}={min(map(str, look.values(name)))}")],
@@ -339,7 +339,7 @@ def namespace(rng: Random, look: Look) -> Step | None:
         )
     options = rng.choice(
         (
-            "--maxmemory 200kb",
+            "--maxmemory 200kb --yes",
             "--maxmemory 1.5gb --evict no",
             "--default-ttl 9000 --max-ttl 9000",
             "--max-ttl x",
