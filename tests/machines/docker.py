@@ -10,6 +10,7 @@ MACHINES holds the installed wheel (image/), the volumes and the logs.
 import argparse
 import json
 import os
+import re
 import shlex
 import signal
 import socket
@@ -18,6 +19,7 @@ import sys
 import time
 from pathlib import Path
 
+CONTAINERFILE = Path(__file__).parents[2] / "deploy/Containerfile"
 USER = 10001
 HEALTHY_S = 120
 
@@ -25,7 +27,8 @@ HEALTHY_S = 120
 def as_in_image(place, root, service, command, variables=()):
     """The words that run a command below this root."""
     user = [f"--userspec={USER}:{USER}", f"--groups={','.join(service.get('group_add', ()))}"]
-    environment = ["HOME=/data", f"PATH={place}/image/bin:/usr/bin", *variables]
+    (of_image,) = re.findall(r"^ENV (.*)", CONTAINERFILE.read_text(), re.MULTILINE)
+    environment = [*of_image.replace("/opt/grapevine", f"{place}/image").split(), *variables]
     return ["chroot", *user, str(root), "/usr/bin/env", "-i", "-C", "/data", *environment, *command]
 
 
