@@ -190,6 +190,10 @@ class MountedDisk(Files):
     def sync(self, fd: int) -> None:
         self.disk.flush(self._inode(fd))
 
+    def is_in_memory(self, fd: int) -> bool:
+        del fd
+        return False
+
     def close(self, fd: int) -> None:
         self._open.pop(fd, None)
 

@@ -100,6 +100,22 @@ class Files:
         """Flushes the file, so that its content survives a power loss."""
         os.fsync(fd)
 
+    def is_in_memory(self, fd: int) -> bool:
+        """Whether the file's file system keeps its files in RAM."""
+        device = os.fstat(fd).st_dev
+        numbers = f"{os.major(device)}:{os.minor(device)}"
+        try:
+            mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
+        except FileNotFoundError:  # a sandbox may hide it
+            return False
+
+        for line in mounts.splitlines():
+            mount, _, source = line.partition(" - ")
+            if mount.split(" ")[2] == numbers:
+                kind, name, *_ = source.split(" ")
+                return kind in ("tmpfs", "ramfs", "devtmpfs") or name.startswith(("/dev/zram", "/dev/ram"))
+        return False
+
     def close(self, fd: int) -> None:
         os.close(fd)
 

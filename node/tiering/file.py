@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from node.config.config import StartError
+from node.snapshots.disk import Files
 
 FILE_NAME: Final = "values.tier"
 PAGE_BYTES: Final = 4096
@@ -65,7 +66,7 @@ def open_tier_file(directory: Path) -> TierFile:
         space = os.fstatvfs(fd)
         return TierFile(
             path, fd, os.fstat(fd).st_ino, align_bytes or SECTOR_BYTES, align_bytes > 0,
-            _is_in_memory(fd), space.f_bavail * space.f_frsize,
+            Files().is_in_memory(fd), space.f_bavail * space.f_frsize,
         )  # fmt: skip
     except OSError as error:
         if fd >= 0:
@@ -75,22 +76,6 @@ def open_tier_file(directory: Path) -> TierFile:
                 f"tiering-dir {directory}: another node uses it. Give each node a directory of its own"
             ) from None
         raise StartError(f"tiering-dir {directory}: cannot write {FILE_NAME}: {error.strerror}") from None
-
-
-def _is_in_memory(fd: int) -> bool:
-    device = os.fstat(fd).st_dev
-    numbers = f"{os.major(device)}:{os.minor(device)}"
-    try:
-        mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
-    except FileNotFoundError:  # a sandbox may hide it
-        return False
-
-    for line in mounts.splitlines():
-        mount, _, source = line.partition(" - ")
-        if mount.split(" ")[2] == numbers:
-            kind, name, *_ = source.split(" ")
-            return kind in ("tmpfs", "ramfs", "devtmpfs") or name.startswith(("/dev/zram", "/dev/ram"))
-    return False
 
 
 def _go_direct(fd: int) -> int:
