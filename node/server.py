@@ -167,13 +167,15 @@ class Node:
         self._certificates = CertificateExpiry(config)
         self.member_tls = MemberTls(config)
         self._wire = Sockets(self.pump, lambda: self.member_tls.replication)
-        self.replication = ReplicationManager(
-            self.engine, self.pump, self._wire, config, random.Random(secrets.randbits(64))
-        )
         self.jobs = BackgroundJobs()
-        self._refusals = WriteRefusals(self.engine)
         self._file_keys = watch_file_keys(config)
         self.files = SealedFiles(self._file_keys)
+        self._spool = Spool(config, self.jobs, self.files, trio.to_thread.run_sync, boottime_ms)
+        self.replication = ReplicationManager(
+            self.engine, self.pump, self._wire, self._spool, config, random.Random(secrets.randbits(64))
+        )
+        self.replication.feeder.spool = self._spool
+        self._refusals = WriteRefusals(self.engine)
         self.tiering = Tiering(config, self.pump, self.replication, self._file_keys)
         may_bind = is_permitted("sched_setaffinity")
         self.persistence = Persistence(
@@ -187,9 +189,6 @@ class Node:
             blocking=trio.to_thread.run_sync,
             make_writer=lambda: LogWriter(self.pump.wake_fd, may_bind=may_bind),
             attach=lambda writer: setattr(self.pump, "log", writer),
-        )
-        self._spool = self.replication.feeder.spool = Spool(
-            config, self.jobs, self.files, trio.to_thread.run_sync, boottime_ms
         )
         self.backups = Backups(
             self.engine,

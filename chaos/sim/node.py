@@ -46,6 +46,7 @@ from node.replication.actions import Cause
 from node.replication.data_set import OffsetMoved
 from node.replication.link import LinkState
 from node.replication.manager import ReplicationManager
+from node.replication.spool import Spool
 from node.write_refusals import WriteRefusals
 
 if TYPE_CHECKING:
@@ -93,6 +94,7 @@ class SimulatedWire:
         self._process, self._node = process, node
         self._end: End | None = None
         self._attempt = 0
+        self._held: bytearray | None = None  # what has arrived while we do not read
 
     def dial(self, host: str, port: int, connect_timeout_ms: int, timeout_ms: int) -> None:
         self._attempt += 1
@@ -127,8 +129,17 @@ class SimulatedWire:
         if self._end is not None:
             self._end.send(data)
 
+    def hold(self, is_held: bool) -> None:
+        if is_held and self._held is None:
+            self._held = bytearray()
+        elif not is_held and self._held is not None:
+            unread, self._held = bytes(self._held), None
+            if unread:
+                self._node.replication.replicator.received(unread)
+
     def hang_up(self) -> None:
         self._attempt += 1
+        self._held = None
         end, self._end = self._end, None
         if end is not None:
             end.close()
@@ -137,12 +148,16 @@ class SimulatedWire:
         end, self._end = self._end, None
         assert end is not None
         self._node.link = session
-        self._node.adopt(end, session, received)
+        unread, self._held = bytes(self._held or b""), None
+        self._node.adopt(end, session, received + unread)
 
     def close(self, session: Session, reason: str) -> None:
         self._node.close(session, reason)
 
     def _on_message(self, data: bytes) -> None:
+        if self._held is not None:
+            self._held += data
+            return
         self._node.update_time()
         self._node.replication.replicator.received(data)
         self._process.settle()
@@ -216,10 +231,13 @@ class Node:
             on_error=self._errors.append,
         )
         self.update_time()
+        jobs = self.jobs = SimulatedJobs(self._later, process.dial)
+        self._disk = MountedDisk(process.machine.data, lambda: process.alive)
         self.replication = ReplicationManager(
             self.engine,
             self,
             SimulatedWire(process, self),
+            Spool(config, jobs, self._disk, self._blocking, process.now_ms),
             config,
             Random(rng.getrandbits(64)),
             clock_ms=process.now_ms,
@@ -228,7 +246,6 @@ class Node:
         )
         self.replication.feeder.retransmissions = lambda session: self._ends[session.id].retransmissions
         self.replication.feeder.fed_offset = lambda session: self._sent.get(session.id, session.feed_offset)
-        jobs = self.jobs = SimulatedJobs(self._later, process.dial)
         refusals = WriteRefusals(self.engine)
         self.cluster = SimulatedShardRole(
             self.engine,
@@ -244,7 +261,6 @@ class Node:
         self._add_following(refusals)
         plant(process.bugs, self.cluster, self.follow)
         self._log: SimulatedWriter | None = None
-        self._disk = MountedDisk(process.machine.data, lambda: process.alive)
         self._disk_rng = process.events.rng(f"{process.life} data")
         self._at_once = True  # disk calls take no time until the process has started
         self.persistence = Persistence(

@@ -409,6 +409,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self._publish()
         self.serving.serve_or_not()
 
+    def sync_file_loaded(self) -> None:
+        self.loaded()
+        self._follow_anew()
+
     def replica_online(self) -> None:
         self.durability.replica_online()
 
@@ -440,7 +444,6 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.serving.serve_or_not()
 
     def note_data(self) -> None:
-        self.replication.link.second_copy.is_counted_on = self.election.shard.quorum
         self.replication.data.note_offset()
         self.election.heard_ms = self.replication.link.heard_ms or UNKNOWN
         if not self.copy.is_current:

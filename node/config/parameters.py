@@ -383,7 +383,7 @@ MONITORING_PARAMETERS = (
     ),
 )  # fmt: skip
 
-_DISKLESS_LOAD_WORDS = {"disabled": "auto", "on-empty-db": "auto", "flushdb": "flush-before-load"}
+_DISKLESS_LOAD_WORDS = ("auto", "disabled", "on-empty-db", "swapdb", "flush-before-load")
 
 REPLICATION_PARAMETERS = (
     Parameter(
@@ -399,13 +399,13 @@ REPLICATION_PARAMETERS = (
     ),
     Parameter(
         "repl-diskless-load",
-        Choice(("auto", "swapdb", "flush-before-load"), _DISKLESS_LOAD_WORDS), "auto",
-        doc="What a replica does with its old data during a full sync. `swapdb` keeps it hidden until the"
-        " new data is complete and restores it if the sync fails; both copies need memory."
-        " `flush-before-load` deletes it first, so a failed sync leaves the replica empty. `auto` uses"
-        " `swapdb` if the shard acknowledges writes by quorum (durability depends on this copy) or if the"
-        " primary is Redis or Valkey (its data may fail to load), and otherwise `flush-before-load`."
-        " Redis's file-based `disabled` and `on-empty-db` are treated as `auto`.",
+        Choice(_DISKLESS_LOAD_WORDS, {"flushdb": "flush-before-load"}), "auto",
+        doc="Where a replica puts the snapshot of a full sync. `auto` keeps the old data until the snapshot"
+        " has arrived: it loads the snapshot beside that data if `memory-limit` has room for both, and"
+        " otherwise receives it into a file in `dir` first (docs/reference/replication.md). The others are as"
+        " in Redis: `disabled` always uses the file, `on-empty-db` uses it if the replica has keys, and"
+        " `swapdb` always holds both copies in memory. `flush-before-load` (or `flushdb`) deletes the old"
+        " data first, so a failed sync leaves the replica empty.",
     ),
     Parameter(
         "repl-assumed-version", Choice(("7.2", "7.4", "8.6")), "7.2", grapevine_only=True,

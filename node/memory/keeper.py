@@ -132,7 +132,7 @@ class MemoryKeeper:
         self._count_local_replicas(budget)
         usage = self._measure()
         taken: set[Step] = set()
-        loading = self._replication is not None and self._replication.copy.is_syncing
+        loading = self._replication is not None and self._replication.replicator.fills_memory
         compactor, has_returned_pages = self._engine.compactor, False
         while chosen := budget.next_step(usage, taken, loading=loading):
             step, wanted_bytes = chosen
@@ -428,7 +428,7 @@ class MemoryKeeper:
         self._scripts.memory_limit_bytes = self._config.integer("script-memory-limit")
         self._engine.evictor.set_ceiling(0, 0)
         if self._replication is not None:
-            self._replication.limit_memory(0, second_copy=True)
+            self._replication.limit_memory(0, second_copy=None)
 
     def _warn(self, topic: str, text: str) -> None:
         now_ms = boottime_ms()

@@ -89,14 +89,14 @@ class Load:
 
     Attributes:
         length_bytes: the snapshot's length; -1 if it ends with `mark` instead.
-        keep: keep the old data until the new data is complete.
+        from_grapevine: the primary is a Grapevine node.
     """
 
     position: Position
     length_bytes: int
     mark: bytes
     leftover: bytes
-    keep: bool
+    from_grapevine: bool
 
 
 @dataclass(frozen=True, slots=True)

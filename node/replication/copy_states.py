@@ -29,8 +29,9 @@ class CopyState(enum.Enum):
     HIDDEN = "waits for its primary's stream, and would mislead a reader"
     DIVERGED = "differs from its primary's"
     SYNCING = "is being replaced by a full sync"
-    SWAPPING = "is set aside during a full sync"
-    SWAPPING_HIDDEN = "is set aside during a full sync, and would mislead a reader"
+    KEPT = "is kept while a full sync arrives"
+    KEPT_HIDDEN = "is kept while a full sync arrives, and would mislead a reader"
+    UNPACKING = "is being loaded from the file of a full sync"
     BROKEN = "was deleted for a full sync that has failed"
 
 
@@ -74,7 +75,8 @@ class CopyEvent(enum.Enum):
     LINK_DOWN = "the stream has ended"
     DIVERGE = "the stream does not fit the data"
     SYNC = "a full sync deletes the data"
-    SWAP = "a full sync sets the data aside"
+    KEEP = "a full sync begins, and keeps the data"
+    UNPACK = "the snapshot is whole in a file, and the data is deleted for it"
     SYNCED = "the full sync is complete"
     SYNC_FAILED = "the full sync was interrupted"
     RESTORE = "a restore begins"
@@ -96,13 +98,15 @@ MODES: Final[Mapping[CopyState, Modes]] = {
     S.HIDDEN:          Modes(True,  Reads.MASTERDOWN, Writer.NOBODY),
     S.DIVERGED:        Modes(False, Reads.STALE_DATA, Writer.NOBODY),
     S.SYNCING:         Modes(False, Reads.LOADING,    Writer.NOBODY),
-    S.SWAPPING:        Modes(True,  Reads.LOADING,    Writer.NOBODY),
-    S.SWAPPING_HIDDEN: Modes(True,  Reads.LOADING,    Writer.NOBODY),
+    S.KEPT:            Modes(True,  Reads.LOADING,    Writer.NOBODY),
+    S.KEPT_HIDDEN:     Modes(True,  Reads.LOADING,    Writer.NOBODY),
+    S.UNPACKING:       Modes(False, Reads.LOADING,    Writer.NOBODY),
     S.BROKEN:          Modes(False, Reads.MASTERDOWN, Writer.NOBODY),
 }  # fmt: skip
 
-FROM_DISK: Final = (S.LOADING, S.TRIMMING, S.RELOADING)
-IN_FULL_SYNC: Final = (S.SYNCING, S.SWAPPING, S.SWAPPING_HIDDEN)
+_FROM_OWN_FILES: Final = (S.LOADING, S.TRIMMING, S.RELOADING)
+FROM_DISK: Final = (*_FROM_OWN_FILES, S.UNPACKING)
+IN_FULL_SYNC: Final = (S.SYNCING, S.KEPT, S.KEPT_HIDDEN, S.UNPACKING)
 WITHOUT_PRIMARY: Final = (S.LEADING, S.UNDECIDED, S.WITHHELD)
 _WHOLE: Final = (*WITHOUT_PRIMARY, S.FOLLOWING, S.UNLINKED, S.HIDDEN)
 _NOT_WHOLE: Final = (S.DIVERGED, S.BROKEN, S.WITHHELD_BROKEN)
@@ -111,7 +115,7 @@ TRANSITIONS: Final[Mapping[CopyEvent, Mapping[CopyState, CopyState]]] = {
     E.LOAD: dict.fromkeys(_WHOLE, S.LOADING),
     E.RELOAD: {S.LEADING: S.RELOADING},
     E.OVERFLOW: {S.LOADING: S.TRIMMING},
-    E.LOADED: dict.fromkeys(FROM_DISK, S.UNDECIDED),
+    E.LOADED: dict.fromkeys(_FROM_OWN_FILES, S.UNDECIDED),
     E.LEAD: dict.fromkeys((*_WHOLE, *_NOT_WHOLE), S.LEADING),
     E.WITHHOLD: dict.fromkeys(_WHOLE, S.WITHHELD) | dict.fromkeys(_NOT_WHOLE, S.WITHHELD_BROKEN),
     E.STEP_DOWN: {**dict.fromkeys(WITHOUT_PRIMARY, S.UNDECIDED), S.WITHHELD_BROKEN: S.BROKEN},
@@ -121,17 +125,18 @@ TRANSITIONS: Final[Mapping[CopyEvent, Mapping[CopyState, CopyState]]] = {
     E.LINK_DOWN: {S.FOLLOWING: S.UNLINKED},
     E.DIVERGE: {S.FOLLOWING: S.DIVERGED},
     E.SYNC: dict.fromkeys((S.FOLLOWING, S.UNLINKED, S.HIDDEN, S.DIVERGED, S.BROKEN), S.SYNCING),
-    E.SWAP: {S.FOLLOWING: S.SWAPPING, S.UNLINKED: S.SWAPPING, S.HIDDEN: S.SWAPPING_HIDDEN},
+    E.KEEP: {S.FOLLOWING: S.KEPT, S.UNLINKED: S.KEPT, S.HIDDEN: S.KEPT_HIDDEN},
+    E.UNPACK: dict.fromkeys((S.SYNCING, S.KEPT, S.KEPT_HIDDEN), S.UNPACKING),
     E.SYNCED: dict.fromkeys(IN_FULL_SYNC, S.UNLINKED),
-    E.SYNC_FAILED: {S.SYNCING: S.BROKEN, S.SWAPPING: S.UNLINKED, S.SWAPPING_HIDDEN: S.HIDDEN},
+    E.SYNC_FAILED: {S.SYNCING: S.BROKEN, S.UNPACKING: S.BROKEN, S.KEPT: S.UNLINKED, S.KEPT_HIDDEN: S.HIDDEN},
     E.RESTORE: {S.LEADING: S.RESTORING},
     E.RESTORE_ENDED: {S.RESTORING: S.LEADING},
 }
 
 _WITHOUT_LINK: Final = (S.UNLINKED, S.HIDDEN, S.DIVERGED, S.BROKEN)
 
-# A change of role waits for the end of loading, when the role is applied again. It ends a full sync or a
-# restore first.
+# A change of role waits for the end of loading, when the role is applied again. It ends a restore first,
+# or a full sync that is still arriving.
 UNMOVED: Final[Mapping[CopyEvent, tuple[CopyState, ...]]] = {
     E.LOAD: (S.LOADING, S.RELOADING),
     E.OVERFLOW: (S.TRIMMING,),

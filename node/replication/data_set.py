@@ -236,18 +236,31 @@ class DataSet:
     # -- full syncs
 
     def begin_sync(self, *, keep: bool) -> None:
-        """Deletes the old data, or sets it aside if we are to `keep` it and it is whole."""
-        engine = self._engine
+        """A snapshot begins to arrive. Clients get LOADING. The old data is deleted unless we `keep` it."""
         self._drop_replicas("this node's data is being replaced by a full sync")
-        if keep and self.copy.is_whole:
-            self.happened(CopyEvent.SWAP)
-            self._take_back = shard_state.set_aside(engine)
-        else:
-            self.happened(CopyEvent.SYNC)
-            self.copy.lose()
-            shard_state.discard(engine)
-            self._take_back = partial(shard_state.discard, engine)
-        engine.touch_database(-1)
+        self.happened(CopyEvent.KEEP if keep else CopyEvent.SYNC)
+        if not keep:
+            self._delete()
+        self._engine.touch_database(-1)
+
+    def set_aside(self) -> None:
+        """Makes room for the snapshot beside the data that is kept."""
+        self._take_back = shard_state.set_aside(self._engine)
+
+    def begin_unpacking(self, target: Target, position: Position) -> None:
+        """Deletes the old data, because that primary's snapshot is whole in a file.
+
+        The file is our copy from now on. It counts as stored, and as current once it is loaded.
+        """
+        self.happened(CopyEvent.UNPACK)
+        self._delete()
+        self.copy.found(target.shard_id, target.epoch, position.offset)
+        self.copy.follow(target.shard_id, target.epoch, position.offset, position.offset)
+
+    def _delete(self) -> None:
+        self.copy.lose()
+        shard_state.discard(self._engine)
+        self._take_back = partial(shard_state.discard, self._engine)
 
     def end_sync(self, position: Position) -> None:
         """The new data is whole."""
@@ -260,11 +273,14 @@ class DataSet:
 
     def abort_sync(self) -> None:
         """Deletes the partial data, and restores the old data if it was kept."""
-        self._take_back()
+        take_back, self._take_back = self._take_back, lambda: None
+        take_back()
         self._engine.touch_database(-1)
         self.happened(CopyEvent.SYNC_FAILED)
         if self.copy.is_whole:
             log.warning("the full sync did not end: back to our own data, up to offset %d", self.offset)
+        elif self.copy.freshness is Freshness.STORED:  # in the file that could not be loaded
+            self.copy.lose()
 
     # -- changes that the stream does not hold
 

@@ -21,6 +21,9 @@ class ReplicationListener:
     def link_up(self, target: Target) -> None:
         """Our primary's stream has started or resumed. Our copy may still have to catch up."""
 
+    def sync_file_loaded(self) -> None:
+        """The file of a full sync is loaded, or could not be. A change of role has waited for that."""
+
     def replica_online(self) -> None:
         """A replica starts to receive the stream."""
 

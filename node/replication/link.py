@@ -12,7 +12,7 @@ primary answers `REPLCONF grapevine` with an error, which shows that it is not a
 This core only parses lines. The snapshot and the stream go from the socket to the engine, and the core is
 notified of their progress. Bytes that arrive together with the last line are returned as `leftover`.
 
-A full sync ends our position when it begins, unless the old data is kept (second_copy.py).
+A full sync ends our position only when the shell deletes the old data (`give_up_position`).
 """
 
 from __future__ import annotations
@@ -37,7 +37,6 @@ from node.replication.actions import (
     Target,
 )
 from node.replication.history import is_replication_id
-from node.replication.second_copy import SecondCopy
 from node.replication.settings import ReplicationSettings
 
 VALKEY_READ = b"9.0.0"  # announced to a Valkey primary, which then sends the format of this version
@@ -110,7 +109,6 @@ class Link:
         target: the primary; None only in IDLE.
         position: the position of our data; None if no partial resync is possible. The shell advances it with
             `applied`.
-        second_copy: decides whether a full sync keeps the old data, which `position` then describes.
         deadline_ms: when to call `tick`; None if no call is needed.
         refused: the last failure, until the link is up again.
     """
@@ -120,7 +118,6 @@ class Link:
         self.state = LinkState.IDLE
         self.target: Target | None = None
         self.position: Position | None = None
-        self.second_copy = SecondCopy()
         self.deadline_ms: int | None = None
         self.refused: Report | None = None
         self.since_ms = 0  # when the state was entered
@@ -219,6 +216,12 @@ class Link:
         """The engine has executed the stream up to `offset`."""
         if self.position is not None and offset > self.position.offset:
             self.position = Position(self.position.id, offset)
+
+    def give_up_position(self) -> None:
+        """The old data is deleted for the snapshot of the present primary."""
+        assert self.target is not None
+        self.position = None
+        self._followed = (self.target.member_id, self.target.epoch)
 
     def resume_position(self, position: Position | None) -> None:
         """Sets the position of our data. A primary that becomes a replica passes its own history."""
@@ -473,20 +476,14 @@ class Link:
             return self._failed(Cause.NOT_READY, f"could not make its snapshot: {text}", facts.now_ms)
         else:
             return self._failed(Cause.PROTOCOL, f"began its snapshot with {line[:80]!r}", facts.now_ms)
-        keep = self.second_copy.is_wanted(
-            has_position=self.position is not None, from_grapevine=self._grapevine
-        )
-        if not keep:
-            self.position = None
         self._enter(LinkState.LOADING, facts.now_ms, self.settings.timeout_ms)
-        return [Load(self._offered, length_bytes, mark, facts.rest, keep=keep)]
+        return [Load(self._offered, length_bytes, mark, facts.rest, from_grapevine=self._grapevine)]
 
     def _on_loaded(self, facts: _Facts) -> list[Action]:
         position = self._offered
         assert position is not None
         self._offered = None
         self.position = position
-        self.second_copy.has_failed = False
         self._go_online(facts.now_ms)
         return [Stream(position, facts.rest)]
 

@@ -88,7 +88,8 @@ class LocalCopy:
             self.freshness, self._logged = Freshness.DEPOSED, False
 
     def recall(self) -> None:
-        """The register names a deposed primary again. Its data competes with that on the others' disks."""
+        """The register names us, and our data is not current. It competes with that on the others' disks."""
+        self._proof = None
         if self.freshness is Freshness.DEPOSED:
             self.freshness = Freshness.STORED
 
@@ -127,7 +128,7 @@ class LocalCopy:
 
     @property
     def is_syncing(self) -> bool:
-        """Whether a full sync is being loaded."""
+        """Whether a full sync is being received or loaded."""
         return self.state in IN_FULL_SYNC
 
     @property

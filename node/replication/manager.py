@@ -39,6 +39,7 @@ from node.replication.link import Link, LinkState
 from node.replication.replicator import Replicator, Wire
 from node.replication.sessions import Sessions
 from node.replication.settings import PARAMETERS, settings_of
+from node.replication.spool import Spool
 from node.replication.standalone_failover import FailoverEvent, Phase
 from node.replication.throttling import Throttling
 from node.slot_databases import used_databases
@@ -74,6 +75,7 @@ class ReplicationManager:
         engine: Engine,
         pump: Sessions,
         wire: Wire,
+        spool: Spool,
         config: Config,
         source_of_chance: random.Random,
         *,
@@ -85,6 +87,7 @@ class ReplicationManager:
         Args:
             pump: the connections of our replicas.
             wire: the connection to our primary.
+            spool: makes the file that may take its snapshot.
             clock_ms: a monotonic clock.
             new_id: returns 40 random characters.
             work_us: returns the processor time of this thread.
@@ -108,7 +111,7 @@ class ReplicationManager:
         self.target: Target | None = None
         self._failures_logged: Report | None = None
         link = self.link = Link(self.settings, source_of_chance)
-        self.replicator = Replicator(engine, wire, link, self.data, self, clock_ms, self._wake)
+        self.replicator = Replicator(engine, wire, spool, link, self.data, self, clock_ms, self._wake)
         self.feeder: Feeder = Feeder(
             engine,
             pump,
@@ -126,7 +129,7 @@ class ReplicationManager:
         self._window_bytes_max = 0
         for name in PARAMETERS:
             config.on_change(name, self._settings_changed)
-        config.on_change("repl-diskless-load", partial(setattr, link.second_copy, "mode"))
+        config.on_change("repl-diskless-load", partial(setattr, self.replicator.second_copy, "mode"))
         for name in ("replica-announce-ip", "replica-announce-port"):
             config.after_change(name, lambda: link.announce(self._myself()))
 
@@ -204,14 +207,14 @@ class ReplicationManager:
         self.shard_id = shard_id
         self.epoch = epoch
 
-    def limit_memory(self, window_bytes: int, *, second_copy: bool) -> None:
+    def limit_memory(self, window_bytes: int, *, second_copy: bool | None) -> None:
         """Applies the memory budget.
 
         Args:
             window_bytes: lowers `settings.window_bytes`; 0: there is no budget.
-            second_copy: whether a full sync has room to keep the old data.
+            second_copy: whether a full sync has room to keep the old data; None: unknown.
         """
-        self.link.second_copy.fits_memory = second_copy
+        self.replicator.second_copy.fits_memory = second_copy
         if window_bytes != self._window_bytes_max:
             self._window_bytes_max = window_bytes
             self._settings_changed(None)
@@ -441,6 +444,20 @@ class ReplicationManager:
         self.data.continues(target, position, proof_offset)
         self._note_acceptance()
         self._listener.link_up(target)
+
+    def file_loaded(self) -> None:
+        """The file of a full sync is loaded, or could not be. We take the role that was given meanwhile."""
+        self.copy.advance(self.offset)
+        if not self.link_up:
+            self.link.position = Position(self.history.id, self.offset) if self.copy.is_whole else None
+
+        if self.target is None:
+            self.data.lead()
+        elif self.link.state is LinkState.IDLE:
+            self.data.follow(hidden=self.copy.shard_id != self.target.shard_id)
+            self._connect()
+        self._listener.sync_file_loaded()
+        self.wake()
 
     def link_failed(self, report: Report) -> None:
         """The link broke or could not be made; the core tries again."""

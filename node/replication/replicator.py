@@ -3,6 +3,9 @@
 `Link` decides the next step. The wire (wire.py, or a simulated one) connects, transfers bytes and reports the
 outcome. This module passes incoming lines to `Link`, and loads snapshots into the keyspace. When the stream
 starts, the connection moves into the pump, which applies the stream in compiled code.
+
+A snapshot may go into a file first (second_copy.py). Once it is whole there, the old data is deleted, and the
+file is our only copy. So it is loaded to its end, whatever becomes of the link, and a new role waits.
 """
 
 from __future__ import annotations
@@ -10,7 +13,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol
+from functools import partial
+from typing import Final, Protocol
 
 from client.resp import encode_command
 from gossip.timer_alignment import IDLE_BEAT_MS, on_beat
@@ -33,12 +37,19 @@ from node.replication.actions import (
     Stream,
     Target,
 )
+from node.replication.copy_states import CopyState
 from node.replication.data_set import DataSet
 from node.replication.link import LEAVING_CAPABILITY, Link, LinkState
+from node.replication.local_copy import Freshness
+from node.replication.second_copy import Place, SecondCopy
+from node.replication.spool import Spool
+from node.replication.sync_file import SyncFile
 
 log = logging.getLogger("grapevine.replication")
 
 STREAM_DATABASE = b"repl-stream-db"  # Redis's name for this auxiliary field of a snapshot
+FREED_ENTRIES: Final = 1_000  # of the old data, in one step
+SIGN_OF_LIFE_MS: Final = 100  # a primary slows its writers only for a replica that shows progress so often
 
 
 class Wire(Protocol):
@@ -55,6 +66,10 @@ class Wire(Protocol):
 
     def send(self, data: bytes) -> None:
         """Writes to the primary."""
+        ...
+
+    def hold(self, is_held: bool) -> None:
+        """Stops reading, or goes on. It can stop only within `Replicator.received`. Sending goes on."""
         ...
 
     def hang_up(self) -> None:
@@ -81,14 +96,28 @@ class LinkOwner(Protocol):
         """The link broke or could not be made."""
         ...
 
+    def file_loaded(self) -> None:
+        """The file of a full sync is loaded, or could not be. The link may have ended meanwhile."""
+        ...
+
 
 @dataclass(slots=True)
 class _Loading:
-    """A snapshot that is arriving. `rest` holds the bytes received after its end."""
+    """A snapshot that is arriving.
+
+    Attributes:
+        rest: the bytes that the decoder has found after its end.
+        file: takes the snapshot, until it is whole there.
+        tail: the last bytes that went into the file, which may be the mark.
+        early: the bytes of the stream that came with them.
+    """
 
     load: Load
     decoder: Decoder
     rest: bytes = b""
+    file: SyncFile | None = None
+    tail: bytes = b""
+    early: bytes = b""
 
 
 class Replicator:
@@ -99,13 +128,15 @@ class Replicator:
 
     Attributes:
         session: the link's session in the pump while the stream is applied, else None.
-        loaded_bytes: the bytes received of the current full sync.
+        loaded_bytes: the bytes of the current full sync that have been received, or read from its file.
+        second_copy: decides where a snapshot goes.
     """
 
     def __init__(
         self,
         engine: Engine,
         wire: Wire,
+        spool: Spool,
         link: Link,
         data: DataSet,
         owner: LinkOwner,
@@ -115,8 +146,10 @@ class Replicator:
         self.link = link
         self.session: Session | None = None
         self.loaded_bytes = 0
+        self.second_copy = SecondCopy()
         self._engine = engine
         self._wire = wire
+        self._spool = spool
         self._data = data
         self._owner = owner
         self._clock_ms = clock_ms
@@ -132,6 +165,15 @@ class Replicator:
     def stream_database(self) -> int:
         """The selected database of the stream."""
         return self._stream_database if self.session is None else self.session.database
+
+    @property
+    def fills_memory(self) -> bool:
+        """Whether a snapshot is being decoded, so that `abandon_sync` would free memory."""
+        return self._loading is not None and self._loading.file is None
+
+    @property
+    def _is_unpacking(self) -> bool:
+        return self._data.copy.state is CopyState.UNPACKING
 
     def resume(self, database: int) -> None:
         """Sets the selected database of the stream that our loaded data came from."""
@@ -157,6 +199,8 @@ class Replicator:
 
     def hurry(self, retransmissions: Callable[[Session], int]) -> None:
         """The primary can be reached again. A new connection is faster than the next retransmission."""
+        if self._is_unpacking:
+            return
         if self.session is None:
             self._carry_out(self.link.hurry(self._clock_ms()))
         elif retransmissions(self.session) >= LOST_RETRANSMISSIONS:
@@ -201,13 +245,12 @@ class Replicator:
         """
         if self.link.state is LinkState.ONLINE:
             self._data.diverge(text)
-        self._carry_out(self.link.spoiled(text, self._clock_ms()))
+        self._spoil(text)
 
     def abandon_sync(self, reason: str) -> None:
-        """Ends the full sync that is being loaded. With `repl-diskless-load auto` the next one deletes the
-        old data first."""
-        self.link.second_copy.has_failed = True
-        self.differs(reason)
+        """Ends the full sync that fills the memory. By default, the next one goes into a file."""
+        self.second_copy.memory_failed = True
+        self._spoil(reason)
 
     # --- events from the wire -------------------------------------------------------------------------------
     def connected(self) -> None:
@@ -219,15 +262,10 @@ class Replicator:
         self._engine.event_counts["sync_input_bytes"] += len(data)
         if self._loading is not None:
             self._carry_out(self.link.on_data(self._clock_ms()))
-            self._load(self._loading, data)
+            self._take(self._loading, data)
         else:
             self._carry_out(self.link.received(data, self._clock_ms()))
-        if isinstance(self._step, Load):
-            load, self._step = self._step, None
-            self._begin_load(load)
-        if isinstance(self._step, Stream):
-            stream, self._step = self._step, None
-            self._hand_over(stream)
+        self._take_step()
 
     def broken(self, cause: Cause, text: str) -> None:
         """The connection could not be made, or ended."""
@@ -236,6 +274,10 @@ class Replicator:
     # --- timers ---------------------------------------------------------------------------------------------
     def tick(self, now_ms: int) -> int | None:
         """Checks the link's deadlines and sends a due ACK. Returns the next call's time, if any."""
+        if self._is_unpacking:  # the link waits for us, and must not ask for a stream yet
+            return None
+        self._mind_disk(now_ms)
+
         session = self.session
         if session is not None:
             if session.input_bytes != self._received_bytes:
@@ -272,13 +314,22 @@ class Replicator:
 
     def _hang_up(self) -> None:
         self._step = None
-        self._end_load(complete=False)
+        if not self._is_unpacking:
+            self._abort_load()
         session, self.session = self.session, None
         if session is None:
             self._wire.hang_up()
         else:
             self._stream_database = session.database
             self._wire.close(session, "the replication link is not needed any more")
+
+    def _take_step(self) -> None:
+        if isinstance(self._step, Load):
+            load, self._step = self._step, None
+            self._begin_load(load)
+        if isinstance(self._step, Stream):
+            stream, self._step = self._step, None
+            self._hand_over(stream)
 
     def _note_progress(self) -> None:
         if self.session is not None:
@@ -288,26 +339,57 @@ class Replicator:
 
     def _begin_load(self, load: Load) -> None:
         """Starts to replace our data with a snapshot."""
+        has_copy = self._has_copy()
+        place = self.second_copy.place(
+            has_copy=has_copy, has_keys=self._data.copy.has_keys(), from_grapevine=load.from_grapevine
+        )
+        log.info("full sync: the snapshot goes %s", place.value)
+
         self.loaded_bytes = 0
-        self._loading = _Loading(load, Decoder(self._engine.keyspace, keep_expired=True))
-        self._data.begin_sync(keep=load.keep)
-        self._load(self._loading, load.leftover)
+        loading = self._loading = _Loading(load, Decoder(self._engine.keyspace, keep_expired=True))
+        keep = has_copy and place is not Place.INSTEAD
+        if not keep:
+            self.link.give_up_position()
+        self._data.begin_sync(keep=keep)
+
+        if place is Place.MEMORY:
+            self._data.set_aside()
+        elif place is Place.FILE:
+            loading.file = self._spool.receive(partial(self._sync_through_file, loading))
+        self._take(loading, load.leftover)
+
+    def _has_copy(self) -> bool:
+        """Whether our data is worth keeping. In a cluster, only a copy of our own shard is."""
+        copy, target = self._data.copy, self.link.target
+        assert target is not None
+        if copy.freshness is not Freshness.EMPTY:
+            return copy.is_whole
+        return copy.is_whole and not target.shard_id and copy.has_keys()
+
+    def _take(self, loading: _Loading, data: bytes) -> None:
+        if loading.file is None:
+            self._load(loading, data)
+        else:
+            self._append(loading, loading.file, data)
 
     def _load(self, loading: _Loading, data: bytes) -> None:
         try:
             complete = self._load_more(loading, data)
             database = self._database_of(loading.decoder) if complete else 0
         except SnapshotError as error:
-            self._carry_out(self.link.spoiled(str(error), self._clock_ms()))
+            self._spoil(str(error))
             return
         if complete:
             engine, decoder = self._engine, loading.decoder
             for what in shard_state.load(engine, decoder, strict=False):
                 log.warning("skipped unsupported data from the primary: %s", what)
-            self._end_load(complete=True)
+            self._loading, is_from_file = None, self._is_unpacking
             self._stream_database = database
             self._data.end_sync(loading.load.position)
-            self._carry_out(self.link.loaded(self._clock_ms(), loading.rest))
+            self._carry_out(self.link.loaded(self._clock_ms(), loading.rest + loading.early))
+            self._take_step()
+            if is_from_file:
+                self._owner.file_loaded()
 
     def _load_more(self, loading: _Loading, data: bytes) -> bool:
         """Decodes more bytes. Returns True once the snapshot and its mark are complete; `rest` follows."""
@@ -342,15 +424,25 @@ class Replicator:
             raise SnapshotError(f"its stream goes on in database {word!r}, which does not exist here")
         return int(word)
 
-    def _end_load(self, *, complete: bool) -> None:
+    def _spoil(self, why: str) -> None:
+        """The snapshot cannot be loaded, or the stream not be applied."""
+        is_from_file = self._is_unpacking
+        if is_from_file and self.link.state is not LinkState.LOADING:  # so the link will not report it
+            log.warning("cannot load the file of the full sync: %s", why)
+        self._abort_load()
+        self._carry_out(self.link.spoiled(why, self._clock_ms()))
+        if is_from_file:
+            self._owner.file_loaded()
+
+    def _abort_load(self) -> None:
         # This runs synchronously on a hang-up, because the next call may make us a primary.
         if self._loading is not None:
             self._loading = None
-            if not complete:
-                self._data.abort_sync()
+            self._data.abort_sync()
 
     def _hand_over(self, stream: Stream) -> None:
         assert self.link.state is LinkState.ONLINE
+        self.second_copy.memory_failed = self.second_copy.file_failed = False
         self._owner.continues(stream.position, stream.proof_offset)
         if self.link.state is not LinkState.ONLINE:
             return  # the owner has stopped or redirected the link in that call
@@ -365,3 +457,73 @@ class Replicator:
         self._received_bytes = 0
         self.acknowledge()
         self._wire.adopt(session, stream.leftover)
+
+    # --- through a file -------------------------------------------------------------------------------------
+    def _append(self, loading: _Loading, file: SyncFile, data: bytes) -> None:
+        """A primary sends nothing after the mark until we acknowledge, but a stream may follow a length."""
+        load = loading.load
+        if load.length_bytes >= 0:
+            missing_bytes = load.length_bytes - self.loaded_bytes
+            data, loading.early = data[:missing_bytes], data[missing_bytes:]
+            is_last = len(data) == missing_bytes
+        else:
+            loading.tail = (loading.tail + data[-len(load.mark) :])[-len(load.mark) :]
+            is_last = loading.tail == load.mark
+
+        self.loaded_bytes += len(data)
+        file.append(data, is_last=is_last)
+        self._wire.hold(not file.takes_more)
+
+    async def _sync_through_file(self, loading: _Loading, file: SyncFile) -> None:
+        """The job of the file. After each wait, it checks that its full sync has not been called off."""
+        try:
+            await file.create(may_use_memory=self.second_copy.fits_memory is not False)
+            while not await file.write_some() and self._loading is loading:
+                self._wire.hold(not file.takes_more)
+            if self._loading is loading:
+                await self._unpack(loading, file)
+        except OSError as error:
+            if self._loading is loading:
+                self._fail_file(file, error.strerror or str(error))
+            else:
+                log.warning("%s has failed after the end of its full sync: %s", file.path, error)
+
+    async def _unpack(self, loading: _Loading, file: SyncFile) -> None:
+        target = self.link.target
+        assert target is not None
+        log.info("full sync: %d bytes have arrived, and replace the old data", self.loaded_bytes)
+        self.link.give_up_position()
+        self._data.begin_unpacking(target, loading.load.position)
+        self.loaded_bytes = self._ack_due_ms = 0
+
+        # A file is read faster than the old data would be freed in the background.
+        while self._loading is loading and self._engine.keyspace.free_some(FREED_ENTRIES):
+            await self._yield_turn(file)
+        loading.file = None
+
+        while self._loading is loading:
+            pieces = await file.read_some()
+            if not pieces and self._loading is loading:
+                self._spoil("it has no end before the mark")
+            for piece in pieces:
+                await self._yield_turn(file)
+                if self._loading is loading:
+                    self._load(loading, piece)
+
+    async def _yield_turn(self, file: SyncFile) -> None:
+        """Lets other tasks run. Our primary would drop a replica that is silent for repl-timeout."""
+        now_ms = self._clock_ms()
+        if self.link.state is LinkState.LOADING and now_ms >= self._ack_due_ms:
+            self._ack_due_ms = now_ms + SIGN_OF_LIFE_MS
+            self._wire.send(b"\n")
+        await file.pause(0)
+
+    def _mind_disk(self, now_ms: int) -> None:
+        """If we have stopped reading for the disk, the link's timeout is not our primary's fault."""
+        file = None if self._loading is None else self._loading.file
+        if file is not None and not file.takes_more and now_ms >= (self.link.deadline_ms or 0):
+            self._fail_file(file, "the disk has not answered within repl-timeout")
+
+    def _fail_file(self, file: SyncFile, why: str) -> None:
+        self.second_copy.file_failed = True
+        self._spoil(f"{file.path}: {why}; the next attempt uses no file, and may delete the old data first")

@@ -1,8 +1,17 @@
-"""Decides whether a full sync keeps the old data until the new data is whole (`repl-diskless-load`)."""
+"""Decides where a full sync puts the new data while it arrives (`repl-diskless-load`). No I/O."""
 
 from __future__ import annotations
 
+import enum
 from dataclasses import dataclass
+
+
+class Place(enum.Enum):
+    """Where the snapshot goes. The values are for the log."""
+
+    MEMORY = "into memory, beside the old data"
+    FILE = "into a file first"
+    INSTEAD = "into memory, in place of the old data"
 
 
 @dataclass(slots=True)
@@ -10,23 +19,36 @@ class SecondCopy:
     """What the decision depends on. Each part of the node sets what it knows.
 
     Attributes:
-        mode: `repl-diskless-load`. Only `auto` depends on the other attributes.
-        is_counted_on: the shard's durability relies on our copy.
-        fits_memory, fits_disk: the memory budget and the tiering file have room for both copies.
-        has_failed: a full sync has run out of room since the last one that ended.
+        mode: `repl-diskless-load`.
+        fits_memory: the memory budget has room for both copies; None without a budget.
+        fits_tier: so has the tiering file.
+        memory_failed, file_failed: a full sync has run out of room there since the link was last up.
     """
 
     mode: str = "auto"
-    is_counted_on: bool = False
-    fits_memory: bool = True
-    fits_disk: bool = True
-    has_failed: bool = False
+    fits_memory: bool | None = None
+    fits_tier: bool = True
+    memory_failed: bool = False
+    file_failed: bool = False
 
-    def is_wanted(self, *, has_position: bool, from_grapevine: bool) -> bool:
-        """The snapshot of another kind of server may contain data that we cannot load."""
-        if from_grapevine and not has_position:
-            return False
-        if self.mode != "auto":
-            return self.mode == "swapdb"
-        fits = self.fits_memory and self.fits_disk and not self.has_failed
-        return fits and (self.is_counted_on or not from_grapevine)
+    def place(self, *, has_copy: bool, has_keys: bool, from_grapevine: bool) -> Place:
+        """`has_copy`: the old data is worth keeping. Even without keys, it may win an election."""
+        wants_file = self.mode == "disabled" or (self.mode == "on-empty-db" and has_keys)
+        if wants_file and not self.file_failed:
+            return Place.FILE
+        if not has_copy or self.mode == "flush-before-load":
+            return Place.INSTEAD
+        if self.mode == "swapdb" or not has_keys or self._has_room(from_grapevine=from_grapevine):
+            return Place.MEMORY
+
+        # A disk that stays full must not leave the shard without a replica.
+        return Place.INSTEAD if self.file_failed else Place.FILE
+
+    def _has_room(self, *, from_grapevine: bool) -> bool:
+        """Without a budget, nothing would stop two copies from filling the machine.
+
+        We risk that only with another kind of server. Its snapshot may have data that we cannot load, and a
+        file shows that only after the old data is deleted.
+        """
+        fits_memory = not from_grapevine if self.fits_memory is None else self.fits_memory
+        return fits_memory and self.fits_tier and not self.memory_failed

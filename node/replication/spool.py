@@ -1,5 +1,6 @@
-"""Full sync through a file, for replicas that need the length first (no `capa eof`).
+"""The files of full syncs: one that we receive (sync_file.py), and those that we send.
 
+We send through a file to replicas that need the length first (no `capa eof`).
 redis-cli --cluster backup and older tools need that. The length is known only when the snapshot is complete,
 so it is first written to a file in this node's directory. The file is unlinked before it is sent.
 """
@@ -8,7 +9,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +17,7 @@ from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.requests.session import Session
 from node.network.background_jobs import BackgroundJobs
+from node.replication.sync_file import SyncFile
 from node.snapshots.disk import Blocking, Files
 from node.snapshots.paced_snapshot import PacedSnapshot
 from node.snapshots.saving import SaveCancelled, write_snapshot
@@ -28,7 +30,7 @@ SIGN_OF_LIFE_MS: Final = 1_000  # the interval of keepalive newlines, which a re
 
 
 class Spool:
-    """Writes a snapshot to a file and sends it with its length.
+    """Makes these files in `dir`, and runs their jobs.
 
     Args:
         clock_ms: monotonic.
@@ -47,16 +49,30 @@ class Spool:
         self._files = files
         self._blocking = blocking
         self._clock_ms = clock_ms
+        self._received_count = 0
 
     def remove_leftovers(self) -> None:
         """Deletes the unfinished files of a killed process. It blocks, so call it at startup."""
         directory = Path(self._config.text("dir"))
         try:
             for name in self._files.names(directory):
-                if re.fullmatch(r"sync-\d+\.rdb\.new", name):
+                if re.fullmatch(r"sync-(in-)?\d+\.rdb\.new", name):
                     self._files.remove(directory / name)
         except OSError as error:
             log.warning("cannot delete the file of an interrupted full sync: %s", error)
+
+    def receive(self, work: Callable[[SyncFile], Awaitable[None]]) -> SyncFile:
+        """Returns the file for an arriving snapshot. A background job does the `work`, and then closes it."""
+        self._received_count += 1
+        path = Path(self._config.text("dir")) / f"sync-in-{self._received_count}.rdb.new"
+        file = SyncFile(path, self._files, self._blocking, self._jobs.pause)
+
+        async def job() -> None:
+            await work(file)
+            await file.close()
+
+        self._jobs.start_own(job, urgent=True)
+        return file
 
     def send(
         self,
@@ -66,7 +82,7 @@ class Spool:
         wanted: Callable[[], bool],
         sent: Callable[[str], None],
     ) -> None:
-        """Starts the transfer as a background job.
+        """Writes a snapshot to a file and sends it with its length, as a background job.
 
         Args:
             wanted: returns whether the session is still connected.

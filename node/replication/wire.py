@@ -47,6 +47,8 @@ class Sockets:
         self._scope: trio.CancelScope | None = None  # cancels the current connection
         self._connection: MemberConnection | None = None
         self._outgoing = b""
+        self._is_held = False
+        self._stirred = trio.Event()  # a held connection has something to do
 
     def dial(self, host: str, port: int, connect_timeout_ms: int, timeout_ms: int) -> None:
         self._wanted = (host, port, connect_timeout_ms, timeout_ms)
@@ -54,16 +56,21 @@ class Sockets:
 
     def send(self, data: bytes) -> None:
         self._outgoing += data
+        self._stirred.set()
+
+    def hold(self, is_held: bool) -> None:
+        self._is_held = is_held
+        self._stirred.set()
 
     def hang_up(self) -> None:
         self._wanted = None
-        self._outgoing = b""
         if self._scope is not None:
             self._scope.cancel()
 
     def adopt(self, session: Session, received: bytes) -> None:
         connection, self._connection = self._connection, None
         assert connection is not None
+        self._stirred.set()
         self._pump.link = session
         self._pump.adopt(connection.plain.detach(), session, received, connection.tls)
 
@@ -80,6 +87,7 @@ class Sockets:
                 continue
             with trio.CancelScope() as scope:
                 self._scope = scope
+                self._outgoing, self._is_held = b"", False
                 await self._converse(wanted, events)
             self._scope = None
 
@@ -113,17 +121,20 @@ class Sockets:
 
     async def _listen(self, connection: MemberConnection, on_data: Callable[[bytes], None]) -> None:
         """Sends and receives until the primary closes the connection or the pump takes it over."""
-        while True:
+        while self._connection is not None:
             outgoing, self._outgoing = self._outgoing, b""
             await connection.send(outgoing)
             await trio.lowlevel.checkpoint_if_cancelled()
+            if self._is_held:
+                await self._stirred.wait()
+                self._stirred = trio.Event()
+                continue
+
             data = await connection.receive()
             await trio.lowlevel.checkpoint_if_cancelled()
             if not data:
                 return
             on_data(data)
-            if self._connection is None:
-                return
 
 
 def _set_timeout(connection: trio.socket.SocketType, timeout_ms: int) -> None:

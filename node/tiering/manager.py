@@ -81,7 +81,7 @@ class Tiering:
         self._log_state(tier)
         if not self._replication.copy.is_syncing:
             ram_bytes = self._pump.engine.keyspace.memory()["used_bytes"]
-            self._replication.link.second_copy.fits_disk = (
+            self._replication.replicator.second_copy.fits_tier = (
                 2 * (tier.stored_bytes + ram_bytes) <= tier.capacity_bytes
             )
         if tier.has_damaged_copy:

@@ -95,7 +95,7 @@ def test_data_that_is_taken_back_has_its_invalidations_again() -> None:
     assert node.value(b"MGET", b"gone", b"kept") == [None, b"1"]
 
 
-@pytest.mark.parametrize("load", ["swapdb", "flush-before-load"])
+@pytest.mark.parametrize("load", ["swapdb", "disabled", "flush-before-load"])
 async def test_a_full_sync_replaces_the_invalidations(load: str) -> None:
     async with (
         running(2, f"repl-diskless-load={load}") as (primary, replica),

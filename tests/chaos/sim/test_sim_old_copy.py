@@ -1,4 +1,4 @@
-"""Two failures that overlap in a full sync: the successor dies while the old primary copies its data."""
+"""A primary dies during a full sync, and the replica has the shard's last copy."""
 
 import pytest
 
@@ -7,8 +7,10 @@ from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from client.resp import encode_command
 from node.engine.requests.session import Session
+from node.replication.copy_states import CopyState
 from node.replication.link import LinkState
-from tests.chaos.sim.scenes import process_of
+from node.replication.sync_file import SyncFile
+from tests.chaos.sim.scenes import BusyShard, process_of
 from tests.support.seeds import seeds
 
 VALUE = b"v" * 200_000  # so that a full sync takes many packets
@@ -24,7 +26,7 @@ def write(machine: Machine, key: bytes, value: bytes) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("load", ["auto", "flush-before-load"])
+@pytest.mark.parametrize("load", ["auto", "swapdb", "flush-before-load"])
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.extended
 def test_the_old_copy_leads_again(seed: int, load: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -57,7 +59,45 @@ def test_the_old_copy_leads_again(seed: int, load: str, monkeypatch: pytest.Monk
     cluster.kill(second)
 
     served = events.run_until(events.now_ms + SERVED_WITHIN_MS, lambda: process_of(first).serves("s0"))
-    assert served == (load == "auto")
+    assert served == (load != "flush-before-load")
     keyspace = node.engine.keyspace
     assert keyspace.size(0) == (len(keys) if served else 0)
     assert keyspace.get(0, keys[-1]) == (VALUE if served else None)
+
+
+@pytest.mark.parametrize("durability", ["async", "quorum"])
+@pytest.mark.parametrize("returns", [False, True], ids=["for good", "and returns empty"])
+@pytest.mark.parametrize("state", [CopyState.KEPT, CopyState.UNPACKING], ids=lambda state: state.name)
+@pytest.mark.extended
+def test_the_primary_dies_during_a_sync_through_a_file(
+    state: CopyState, returns: bool, durability: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shard = BusyShard("save=", "write-quorum-timeout-ms=5000", durability=durability)
+    cluster, (replica,) = shard.cluster, shard.replicas
+    monkeypatch.setattr(cluster.terms, "begins", lambda *_, **__: None)  # our writes are told to nobody
+    for key in cluster.keys:
+        if key.shard == "s0":
+            write(shard.primary, key.name, VALUE)
+    primary, node = process_of(shard.primary).node, process_of(replica).node
+    digest = primary.digest
+    assert shard.within(2_000, lambda: node.digest == digest)
+
+    read_some = SyncFile.read_some
+
+    async def read_slowly(file: SyncFile) -> list[bytes]:
+        """The load outlasts the search for a successor."""
+        await file.pause(4_000)
+        return await read_some(file)
+
+    monkeypatch.setattr(SyncFile, "read_some", read_slowly)
+    primary.replication.data.begin_restore(undo=lambda: None)
+    primary.replication.data.end_restore(whole=True)  # the same keys, which only a full sync can follow
+    process_of(shard.primary).settle()
+    assert shard.within(5_000, lambda: node.replication.copy.state is state)
+
+    cluster.kill(shard.primary)
+    if returns:
+        cluster.restart(shard.primary, lose_disk=False)
+    assert shard.within(30_000, lambda: cluster.primary_of("s0") and process_of(replica).serves("s0"))
+    assert node.digest == digest
+    assert not [path for path in replica.data.names if path.name.startswith("sync-")]

@@ -58,7 +58,7 @@ class Shard:
         self.node = Ours()
         engine, config = self.node.engine, self.node.config
         replication = ReplicationManager(
-            engine, self.node.pump, None, config, world.rng, clock_ms=lambda: world.now_ms
+            engine, self.node.pump, None, None, config, world.rng, clock_ms=lambda: world.now_ms
         )
         self.node.replication = replication
         self.backups = self.node.backups = Backups(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import socket
+import tempfile
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -14,14 +15,17 @@ from client.resp import encode_command
 from node.commands import all_commands
 from node.config.config import Config
 from node.engine.data.digest import digest
-from node.engine.sockets.pump import Pump
+from node.engine.sockets.pump import Pump, boottime_ms
 from node.engine_factory import assemble_engine
+from node.network.background_jobs import BackgroundJobs
 from node.replication.actions import Cause, Report, Target
 from node.replication.events import ReplicationListener
 from node.replication.local_copy import Freshness
 from node.replication.manager import ReplicationManager
 from node.replication.report import info_fields
+from node.replication.spool import Spool
 from node.replication.wire import Sockets
+from node.snapshots.disk import Files
 from tests.support.waiting import until
 
 PATIENCE_S = 20
@@ -99,7 +103,7 @@ class PartsNode:
         self.active_expiry = True
         self.persistence = None
         self.cluster = None
-        self.config = Config.load(None, settings)
+        self.config = Config.load(None, (f"dir={tempfile.gettempdir()}", *settings))
         self.broken: list[BaseException] = []
         self.engine = assemble_engine(
             self,
@@ -111,8 +115,10 @@ class PartsNode:
         )
         self.pump = Pump(self.engine)
         self._wire = Sockets(self.pump)
+        self._jobs, self.files = BackgroundJobs(), Files()
+        spool = Spool(self.config, self._jobs, self.files, trio.to_thread.run_sync, boottime_ms)
         self.replication = ReplicationManager(
-            self.engine, self.pump, self._wire, self.config, random.Random(7)
+            self.engine, self.pump, self._wire, spool, self.config, random.Random(7)
         )
         self.pump.on_close = self.replication.on_close
         self.info_sections = {
@@ -139,6 +145,7 @@ class PartsNode:
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._wire.run, self.replication.replicator)
+                    await nursery.start(self._jobs.run)
                     await nursery.start(self.replication.run)
                     nursery.start_soon(self._drive)
                     nursery.start_soon(self._beat)

@@ -5,7 +5,7 @@
 
 from typing import NamedTuple
 
-from node.replication.copy_states import MODES, TRANSITIONS, CopyEvent, CopyState, Reads, Writer
+from node.replication.copy_states import FROM_DISK, MODES, TRANSITIONS, CopyEvent, CopyState, Reads, Writer
 
 E = CopyEvent
 
@@ -44,9 +44,11 @@ class Facts(NamedTuple):
                 return Facts()
             case E.RESTORE, E.RESTORE_ENDED:
                 return Facts("primary")
-            case E.SYNC | E.SWAP, E.SYNCED:
+            case E.SYNC | E.KEEP, E.UNPACK:
+                return Facts("replica", "deleted", work=event)
+            case E.SYNC | E.KEEP | E.UNPACK, E.SYNCED:
                 return Facts("replica")
-            case E.SYNC | E.SWAP, E.SYNC_FAILED:
+            case E.SYNC | E.KEEP | E.UNPACK, E.SYNC_FAILED:
                 return self._replace(work=None)
         return self
 
@@ -62,7 +64,7 @@ class Facts(NamedTuple):
                 return Facts("replica", "diverged")
             case E.SYNC:
                 return Facts("replica", "deleted", work=event)
-            case E.SWAP if self.data == "whole":
+            case E.KEEP if self.data == "whole":
                 return self._replace(work=event, is_linked=False)
         return self
 
@@ -90,6 +92,8 @@ def contradiction(transitions) -> tuple[CopyEvent, ...] | None:
     queue = list(histories)
     for state, facts in queue:
         if MODES[state] != (facts.is_whole(), facts.reads(), facts.writer()):
+            return histories[state, facts]
+        if (state in FROM_DISK) != (facts.work in (E.LOAD, E.OVERFLOW, E.RELOAD, E.UNPACK)):
             return histories[state, facts]
         for event in CopyEvent:
             reached = transitions[event].get(state, state), facts.after(event)

@@ -38,7 +38,6 @@ GREETED_SHARD = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+GRAPEVINE %s %s 5\r\n" % (b"f" 
 
 def new_link(*, position: Position | None = None) -> Link:
     link = Link(SETTINGS, random.Random(1))
-    link.second_copy.mode = "flush-before-load"
     link.resume_position(position)
     return link
 
@@ -72,6 +71,7 @@ def at(state: LinkState) -> Link:
     link.received(b"+FULLRESYNC %s 7\r\n" % ID2.encode(), 0)
     if state is LinkState.LOADING:
         link.received(b"$EOF:%s\r\n" % MARK, 0)
+        link.give_up_position()
     return link
 
 
@@ -149,10 +149,8 @@ def test_old_data_that_is_kept_is_ours_until_the_new_is_whole(cut_off: LinkEvent
     ours = Position(ID, 100)
     link = at(LinkState.PREPARING)
     link.resume_position(ours)
-    link.second_copy.mode = "swapdb"
     (load,) = link.received(b"$88\r\n", 0)
     assert isinstance(load, Load)
-    assert load.keep
     assert (link.state, link.position) == (LinkState.LOADING, ours)
     match cut_off:
         case LinkEvent.FOLLOW:
@@ -167,18 +165,6 @@ def test_old_data_that_is_kept_is_ours_until_the_new_is_whole(cut_off: LinkEvent
             link.tick(SETTINGS.timeout_ms)
     assert link.state is not LinkState.LOADING
     assert link.position == ours
-
-
-@pytest.mark.parametrize("trouble", ["nowhere", "not wanted"])
-def test_old_data_is_not_kept_when_it_is_worth_nothing(trouble: str) -> None:
-    link, _ = greeted(SHARD, None if trouble == "nowhere" else Position(ID, 100))
-    link.received(b"+FULLRESYNC %s 7\r\n" % ID2.encode(), 0)
-    link.second_copy.mode, link.second_copy.is_counted_on = "auto", trouble != "not wanted"
-    (load,) = link.received(b"$88\r\n", 0)
-    assert isinstance(load, Load)
-    assert not load.keep
-    link.broken(Cause.RESET, "closed the connection", 5)
-    assert link.position is None
 
 
 def test_the_greeting_is_one_piece_and_names_us() -> None:
@@ -232,7 +218,7 @@ def test_a_full_sync_then_the_stream() -> None:
     assert link.received(b"\n\n", 30) == []
     assert link.received(b"+FULLRESYNC %s 4711\r\n\n" % ID.encode(), 40) == []
     load = link.received(b"$EOF:" + MARK + b"\r\nREDIS", 50)
-    assert load == [Load(Position(ID, 4711), -1, MARK, b"REDIS", keep=False)]
+    assert load == [Load(Position(ID, 4711), -1, MARK, b"REDIS", from_grapevine=False)]
     assert link.loaded(60, b"rest") == [Stream(Position(ID, 4711), b"rest")]
     assert (link.position, link.state) == (Position(ID, 4711), LinkState.ONLINE)
 
@@ -240,7 +226,7 @@ def test_a_full_sync_then_the_stream() -> None:
 def test_a_snapshot_of_known_length() -> None:
     link, _ = greeted()
     actions = link.received(b"+FULLRESYNC %s 0\r\n$88\r\nREDIS" % ID.encode(), 40)
-    assert actions == [Load(Position(ID, 0), 88, b"", b"REDIS", keep=False)]
+    assert actions == [Load(Position(ID, 0), 88, b"", b"REDIS", from_grapevine=False)]
 
 
 def test_a_partial_resync_under_a_new_name() -> None:
@@ -369,12 +355,13 @@ def test_a_primary_that_lost_its_data_does_not_wipe_ours() -> None:
     link.connected(8)
     link.received(GREETED_SHARD.replace(b" 5\r\n", b" 6\r\n"), 9)
     actions = link.received(b"+FULLRESYNC %s 0\r\n$EOF:%s\r\n" % (ID2.encode(), MARK), 10)
-    assert actions == [Load(Position(ID2, 0), -1, MARK, b"", keep=False)]
+    assert actions == [Load(Position(ID2, 0), -1, MARK, b"", from_grapevine=True)]
 
 
 def test_an_aborted_full_sync_leaves_no_position() -> None:
     link, _ = greeted(position=Position(ID, 100))
     link.received(b"+FULLRESYNC %s 7\r\n$EOF:%s\r\n" % (ID2.encode(), MARK), 1)
+    link.give_up_position()
     link.broken(Cause.RESET, "closed the connection", 2)
     assert link.position is None
     link.stop(3)
@@ -422,26 +409,6 @@ def test_a_snapshot_we_cannot_load_is_asked_for_ever_more_seldom() -> None:
     link.spoiled("again", now_ms)
     assert link.deadline_ms is not None
     assert link.deadline_ms - now_ms <= 1_000
-
-
-@pytest.mark.parametrize("position", [None, Position(ID, 100)])
-def test_data_is_kept_from_a_primary_of_another_kind(position: Position | None) -> None:
-    link = at(LinkState.PREPARING)
-    link.second_copy.mode = "auto"
-    link.resume_position(position)
-    (load,) = link.received(b"$88\r\n", 0)
-    assert isinstance(load, Load)
-    assert load.keep
-    link.spoiled("a value of an unknown type", 5)
-    assert link.position == position
-
-
-def test_data_is_not_kept_from_our_own_kind_unless_that_is_wanted() -> None:
-    link, _ = greeted(SHARD, Position(ID, 100))
-    link.second_copy.mode = "auto"
-    load = link.received(b"+FULLRESYNC %s 7\r\n$EOF:%s\r\n" % (ID2.encode(), MARK), 1)[-1]
-    assert isinstance(load, Load)
-    assert not load.keep
 
 
 def test_silence_ends_the_link_and_any_byte_delays_it() -> None:

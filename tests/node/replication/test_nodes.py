@@ -358,7 +358,7 @@ async def half_a_sync(replica: PartsNode) -> AsyncIterator[None]:
 
 
 async def test_a_full_sync_that_is_cut_off_leaves_nothing_electable() -> None:
-    async with running(1) as (replica,), clients(replica) as (client,):
+    async with running(1, "repl-diskless-load=flushdb") as (replica,), clients(replica) as (client,):
         await client(b"SET", b"old", b"data")
         heard = Heard(replica.replication)
         async with half_a_sync(replica):
@@ -548,7 +548,7 @@ async def test_a_replica_that_falls_silent_is_dropped_wherever_it_is(stage: Sync
 
 
 async def test_a_node_that_a_full_sync_has_emptied_does_not_continue_its_old_stream() -> None:
-    async with running(2) as (node, replica), clients(node) as (client,):
+    async with running(2, "repl-diskless-load=flushdb") as (node, replica), clients(node) as (client,):
         await client(b"SET", b"old", b"data")
         await replica.replicate(node)
         await caught_up(node, replica)

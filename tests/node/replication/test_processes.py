@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import select
 import signal
 import socket
@@ -272,3 +273,21 @@ def syncs_beside_a_bulk_load(directory: Path, attempt: int) -> bool:
 @pytest.mark.extended
 def test_a_replica_on_a_slow_link_gets_in_sync_beside_a_bulk_load(tmp_path: Path) -> None:
     assert any(syncs_beside_a_bulk_load(tmp_path, attempt) for attempt in range(3))
+
+
+@pytest.mark.long
+def test_a_primary_that_is_killed_in_a_full_sync_leaves_its_replica_a_whole_copy(tmp_path: Path) -> None:
+    with processes(tmp_path, "former", "primary", "replica") as (former, primary, replica):
+        former.client.mset({f"old:{number}": number for number in range(1_000)})
+        for batch in range(100):
+            primary.client.mset({f"new:{batch}:{number}": os.urandom(10_000) for number in range(100)})
+        replicate(replica, former)
+
+        replica.client.replicaof("127.0.0.1", str(primary.port))
+        wait_until(lambda: replica.info("master_sync_read_bytes"))
+        primary.kill()
+
+        wait_until(lambda: not replica.info("master_sync_in_progress"))
+        replica.client.replicaof("NO", "ONE")
+        assert replica.digest() == former.digest()
+        assert not list(replica.directory.glob("sync-*"))

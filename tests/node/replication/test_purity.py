@@ -39,6 +39,7 @@ SHELLS = (
     "sessions",
     "shared_flushes",
     "spool",
+    "sync_file",
     "throttling",
     "wire",
 )

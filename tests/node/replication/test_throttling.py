@@ -46,7 +46,7 @@ class Primary:
         self._stack, self.now_ms = stack, 0
         self.node = node = Ours(f"client-output-buffer-limit=replica {LIMIT_BYTES} 0 0")
         self.replication = ReplicationManager(
-            node.engine, node.pump, None, node.config, random.Random(1), clock_ms=lambda: self.now_ms
+            node.engine, node.pump, None, None, node.config, random.Random(1), clock_ms=lambda: self.now_ms
         )
         self.throttle = self.replication.throttling.throttle
         node.pump.on_close = self.replication.on_close

@@ -131,7 +131,13 @@ class Primary:
         self.on_route = lambda: None
         self.files, self.why_not_keeping = DataFiles(), ""
         self.replication = ReplicationManager(
-            self.engine, self.node.pump, None, self.node.config, random.Random(1), clock_ms=voters.now_ms
+            self.engine,
+            self.node.pump,
+            None,
+            None,
+            self.node.config,
+            random.Random(1),
+            clock_ms=voters.now_ms,
         )
         self.replication.feeder.is_drained = lambda offset, member, on_disk=False: (
             member not in {self.id, *voters.lagging}
