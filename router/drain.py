@@ -186,7 +186,7 @@ class Drain:
 
         for client, since_s in self._behind.items():
             if now_s - since_s > self._patience_s:
-                log.warning("closing %s, which has not read its replies, for the last save", client.address)
+                log.warning("closing %s, which is slow to read, for the last save", client.address)
                 self._pump.close(client, STOPPING, b"")
 
     def _hang_up(self, fd: int) -> None:

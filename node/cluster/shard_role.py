@@ -444,6 +444,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.serving.serve_or_not()
 
     def note_data(self) -> None:
+        self.copy.is_counted_on = self.election.shard.quorum
         self.replication.data.note_offset()
         self.election.heard_ms = self.replication.link.heard_ms or UNKNOWN
         if not self.copy.is_current:

@@ -127,7 +127,8 @@ class Limits:
         window: the backlog, and one snapshot's old values. A power of two, so that it seldom changes.
         scripts: all of Lua.
         queries: all running queries.
-        second_copy: whether a full sync may keep the old data until it is complete.
+        second_copy: whether a full sync has room beside the old data. Never in a shared container, where
+            the primary would reach its ceiling before the replica does.
         growth_step: check again when the process has grown by this much.
     """
 
@@ -297,7 +298,7 @@ class Budget:
             window=1 << window.bit_length() - 1,
             scripts=self.script_bytes(usage),
             queries=self.query_bytes(usage),
-            second_copy=usage.data <= room + usage.fragmentation + borrowed,
+            second_copy=self.node_count == 1 and usage.data <= room + usage.fragmentation + borrowed,
             growth_step=min(max(room // 8 // self.node_count, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
         )
 

@@ -239,7 +239,9 @@ class DataSet:
         """A snapshot begins to arrive. Clients get LOADING. The old data is deleted unless we `keep` it."""
         self._drop_replicas("this node's data is being replaced by a full sync")
         self.happened(CopyEvent.KEEP if keep else CopyEvent.SYNC)
-        if not keep:
+        if keep:
+            self.copy.outdate()
+        else:
             self._delete()
         self._engine.touch_database(-1)
 

@@ -15,6 +15,8 @@ counts on it (in_sync.py). So the copy is complete once it has applied the strea
 when its link comes up. Until then it keeps the freshness and the epoch that it had. The primary uses the same
 offset to decide whether the replica may join the in-sync set.
 
+With `async`, a current copy that is kept during a full sync becomes STORED, which is a last resort.
+
 Only one thing proves data from disk without a primary: an intact AOF, with `write-durability fsync`.
 """
 
@@ -44,6 +46,7 @@ class LocalCopy:
         shard_id, epoch: whose stream the data is proven to come from; '' and -1 on a stand-alone node.
         offset: the replication offset of the data.
         state: only data_set.py changes it.
+        is_counted_on: the shard's durability may rely on this copy, so it stays current in a full sync.
         has_keys: returns whether any database has a key.
         on_change: called when `label` has changed.
     """
@@ -53,6 +56,7 @@ class LocalCopy:
     epoch: int = -1
     offset: int = 0
     state: CopyState = CopyState.LEADING
+    is_counted_on: bool = True
     has_keys: Callable[[], bool] = lambda: True
     on_change: Callable[[], None] = lambda: None
     _logged: bool = False  # the stored data comes from an intact AOF
@@ -99,6 +103,11 @@ class LocalCopy:
             self.freshness = Freshness.EMPTY
         if self._proof is not None and shard_id != self._proof[0]:
             self._proof = None
+
+    def outdate(self) -> None:
+        """A full sync has begun, and we keep the data. The primary's disk may have far more."""
+        if self.is_current and not self.is_counted_on:
+            self.freshness, self._proof, self._logged = Freshness.STORED, None, False
 
     def lose(self) -> None:
         """A full sync has begun to replace the data, or it has diverged from the stream."""

@@ -101,3 +101,34 @@ def test_the_primary_dies_during_a_sync_through_a_file(
     assert shard.within(30_000, lambda: cluster.primary_of("s0") and process_of(replica).serves("s0"))
     assert node.digest == digest
     assert not [path for path in replica.data.names if path.name.startswith("sync-")]
+
+
+@pytest.mark.extended
+def test_a_primary_that_returns_with_more_outranks_the_kept_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    shard = BusyShard("appendonly=yes", "appendfsync=always")
+    cluster, (replica,) = shard.cluster, shard.replicas
+    monkeypatch.setattr(cluster.terms, "begins", lambda *_, **__: None)  # our writes are told to nobody
+    old_key, new_key, *_ = (key.name for key in cluster.keys if key.shard == "s0")
+    write(shard.primary, old_key, VALUE)
+    primary, node = process_of(shard.primary).node, process_of(replica).node
+    assert shard.within(2_000, lambda: node.digest == primary.digest)
+
+    write_some = SyncFile.write_some
+
+    async def write_slowly(file: SyncFile) -> bool:
+        await file.pause(3_000)
+        return await write_some(file)
+
+    monkeypatch.setattr(SyncFile, "write_some", write_slowly)
+    primary.replication.data.begin_restore(undo=lambda: None)
+    primary.replication.data.end_restore(whole=True)  # only a full sync can follow
+    write(shard.primary, new_key, VALUE)
+    assert shard.within(5_000, lambda: node.replication.copy.state is CopyState.KEPT)
+    shard.within(1_000)
+    assert node.cluster.election.announced_offset == -1  # so no reader is sent there
+
+    cluster.kill(shard.primary)
+    shard.within(1_000)
+    cluster.restart(shard.primary, lose_disk=False)
+    assert shard.within(30_000, lambda: process_of(shard.primary).serves("s0"))
+    assert process_of(shard.primary).node.engine.keyspace.get(0, new_key) == VALUE

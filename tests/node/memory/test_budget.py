@@ -95,6 +95,7 @@ def test_a_second_copy_needs_room():
     budget = Budget(LIMIT, has_maxmemory=True)
     assert budget.limits(Usage(keys=200 * MB, process=50 * MB)).second_copy
     assert not budget.limits(Usage(keys=230 * MB, process=50 * MB)).second_copy
+    assert not Budget(512 * MB, has_maxmemory=False, node_count=2).limits(Usage(keys=MB)).second_copy
 
 
 @given(USAGES, st.booleans())
