@@ -13,6 +13,9 @@ Any account may use free memory. When none is left, the process takes these step
 
 Queries need no step: their limit shrinks with the free memory, and a query above it fails.
 
+No check runs during a request. So a snapshot's buffer and a replica's open transaction ask as they grow, and
+are given up at the brink. A large transaction asks before it begins.
+
 The shares let a full node serve clients and feed replicas: an account below its share may grow at the cost of
 keys. The reserve absorbs the growth between two checks. At the brink, writes are refused, CLIENT NO-EVICT is
 ignored, and a full sync that is being loaded is abandoned.
@@ -323,11 +326,39 @@ class Budget:
             stored_bytes, stream_bytes: what it has added to the heap and to the stream.
             given_bytes: the arguments of its next command, which each local copy may add to its backlog.
         """
-        # A replica holds an open transaction twice: as queued commands, and as bytes for its own backlog.
+        # A replica holds an open transaction twice: as the bytes that arrived, and in its own backlog.
         # That can be more than our backlog holds, because a long script's effects are sent in its halts.
         copied_bytes = self.local_replica_count * (stored_bytes + 2 * stream_bytes)
         coming_bytes = (1 + self.local_replica_count) * given_bytes
         return usage._replace(outside=usage.outside + copied_bytes + coming_bytes)
+
+    def backlog_bytes_max(self, usage: Usage) -> int:
+        """How far the backlog may grow during a script."""
+        return max(self.share_bytes // 4, usage.replication + self._brink_bytes - usage.total)
+
+    def may_hold(self, total_bytes: int, held_bytes: int, coming_bytes: int) -> bool:
+        """Whether a buffer that can be given up may stay. A small one is not what fills the memory.
+
+        Args:
+            total_bytes: all that counts against the limit now.
+            held_bytes, coming_bytes: the buffer's size, and how much more it will need.
+        """
+        return held_bytes <= self.share_bytes // 4 or total_bytes + coming_bytes <= self._brink_bytes
+
+    def may_store(self, total_bytes: int, size_bytes: int) -> bool:
+        """Whether a transaction may write this much. A local replica holds it as it arrives, and as keys."""
+        return self.may_hold(total_bytes, size_bytes, size_bytes * (1 + 2 * self.local_replica_count))
+
+    def may_forward(self, total_bytes: int, held_bytes: int, encoded_bytes: int, *, has_nodes: bool) -> bool:
+        """Whether a router may keep a transaction. It encodes it twice: to send it, and to send it again.
+
+        A queue must leave as much memory free as it takes, or its client is closed (`_excess_bytes`).
+
+        Args:
+            has_nodes: the limit is also that of the nodes, one of which will have such a queue too.
+        """
+        coming_bytes = 2 * encoded_bytes + held_bytes + (2 * held_bytes if has_nodes else 0)
+        return self.may_hold(total_bytes, held_bytes, coming_bytes)
 
     def resident_bytes_max(self, usage: Usage) -> int:
         """The resident size at which a long command that still grows is stopped: halfway into the reserve."""

@@ -9,7 +9,7 @@ import logging
 import os
 import resource
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 
@@ -20,7 +20,7 @@ from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import Config, StartError
 from node.config.siblings import Siblings
 from node.engine.data.accounts import trim_malloc
-from node.engine.memory.resident import limit_resident, review_scripts_with
+from node.engine.memory.resident import limit_resident, review_with
 from node.engine.requests.queries import QUERIES
 from node.engine.scripts.lua_redis import note_lua_size
 from node.engine.scripts.scripts import scripts_in
@@ -117,7 +117,7 @@ class MemoryKeeper:
             self._pump.set_budget(0, 0)
             QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
             limit_resident(-1, 0)
-            review_scripts_with(None)
+            review_with(None)
             os.close(self._statm)
             self._statm = -1
 
@@ -315,20 +315,30 @@ class MemoryKeeper:
             log.info("%s", limit)
 
     def _measure(self) -> Usage:
+        resident_bytes, anonymous_bytes = self._resident_bytes()
+        outside_bytes = self._outside_bytes(anonymous_bytes)
+        if (limit := self._cgroup_limit) is not None:
+            self._count_guests(limit, anonymous_bytes + outside_bytes, resident_bytes - anonymous_bytes)
+        return measure(self._pump, resident_bytes, max(outside_bytes, self._expected_outside_bytes))
+
+    def _total_bytes(self) -> int:
+        """About `Usage.total`, from the kernel's figures alone."""
+        resident_bytes, anonymous_bytes = self._resident_bytes()
+        return resident_bytes + max(self._outside_bytes(anonymous_bytes), self._expected_outside_bytes)
+
+    def _resident_bytes(self) -> tuple[int, int]:
+        """All of it, and the part that is no file."""
         _, resident, shared, *_ = os.pread(self._statm, 256, 0).split()
-        resident_bytes, outside_bytes = int(resident) * _PAGE_BYTES, 0
-        if self._cgroup_limit is not None:
-            anonymous_bytes = resident_bytes - int(shared) * _PAGE_BYTES
-            try:
-                outside_bytes = max(0, self._cgroup_limit.used_bytes() - anonymous_bytes)
-            except OSError as error:
-                log.debug("cannot read the cgroup's memory use: %s", error)
-                outside_bytes = self._usage.outside
-            self._count_guests(
-                self._cgroup_limit, anonymous_bytes + outside_bytes, resident_bytes - anonymous_bytes
-            )
-            outside_bytes = max(outside_bytes, self._expected_outside_bytes)
-        return measure(self._pump, resident_bytes, outside_bytes)
+        return int(resident) * _PAGE_BYTES, (int(resident) - int(shared)) * _PAGE_BYTES
+
+    def _outside_bytes(self, anonymous_bytes: int) -> int:
+        if self._cgroup_limit is None:
+            return 0
+        try:
+            return max(0, self._cgroup_limit.used_bytes() - anonymous_bytes)
+        except OSError as error:
+            log.debug("cannot read the cgroup's memory use: %s", error)
+            return self._usage.outside
 
     def _count_guests(self, limit: CgroupLimit, total_bytes: int, code_bytes: int) -> None:
         """Only when it matters: a large cgroup may have thousands of processes."""
@@ -385,19 +395,52 @@ class MemoryKeeper:
             QUERIES.limit_bytes = self.budget.query_bytes(self._measure())
             self._engine.event_counts["memory_limit_queries_refused"] += wanted_bytes > QUERIES.limit_bytes
 
-    def _review_script(self, stored_bytes: int, stream_bytes: int, given_bytes: int) -> None:
+    def review_script(self, stored_bytes: int, stream_bytes: int, given_bytes: int) -> None:
         """Recomputes the limits of a running script. No step may free memory in the middle of it."""
-        if (budget := self.budget) is not None:
-            self._count_local_replicas(budget)  # one may have attached since the last check
-            measured = self._measure()
-            usage = budget.after_script(measured, stored_bytes, stream_bytes, given_bytes)
-            evictor = self._engine.evictor
-            copied_bytes = (
-                budget.after_script(measured, stored_bytes, stream_bytes).outside - measured.outside
-            )
-            room_bytes = budget.heap_room_bytes(usage, copied_bytes)
-            evictor.set_ceiling(evictor.ceiling_bytes, room_bytes)
-            self._limit_scripts(budget.script_bytes(usage))
+        if (budget := self.budget) is None or self._replication is None:
+            return
+
+        self._count_local_replicas(budget)  # one may have attached since the last check
+        measured = self._measure()
+        usage = budget.after_script(measured, stored_bytes, stream_bytes, given_bytes)
+        copied_bytes = budget.after_script(measured, stored_bytes, stream_bytes).outside - measured.outside
+
+        evictor, effects = self._engine.evictor, self._engine.effects
+        evictor.set_ceiling(evictor.ceiling_bytes, budget.heap_room_bytes(usage, copied_bytes))
+        self._limit_scripts(budget.script_bytes(usage))
+        # Deletions and messages are never refused, so a reader that lags must give way instead.
+        effects.limit_growth(min(self._replication.settings.window_bytes, budget.backlog_bytes_max(measured)))
+
+    def may_hold(self, held_bytes: int, coming_bytes: int) -> bool:
+        """See Budget.may_hold."""
+        budget = self.budget
+        if budget is None or self._fits(lambda total: budget.may_hold(total, held_bytes, coming_bytes)):
+            return True
+        self._warn("buffers", f"memory-limit leaves no room: giving up a buffer of {held_bytes} bytes")
+        return False
+
+    def may_store(self, size_bytes: int) -> bool:
+        """See Budget.may_store."""
+        if (budget := self.budget) is None:
+            return True
+        self._count_local_replicas(budget)
+        return self._fits(lambda total: budget.may_store(total, size_bytes))
+
+    def may_forward(self, held_bytes: int, encoded_bytes: int) -> bool:
+        """See Budget.may_forward."""
+        if (budget := self.budget) is None:
+            return True
+        has_nodes = self._cgroup_limit is not None and self._siblings is not None
+        return self._fits(
+            lambda total: budget.may_forward(total, held_bytes, encoded_bytes, has_nodes=has_nodes)
+        )
+
+    def _fits(self, is_low_enough: Callable[[int], bool]) -> bool:
+        """Judges the total. It reads no account, because the caller may be in the middle of a command."""
+        if is_low_enough(self._total_bytes()):
+            return True
+        self._trim_malloc(hurry=True)
+        return is_low_enough(self._total_bytes())
 
     def _limit_scripts(self, size_bytes: int) -> None:
         self._scripts.memory_limit_bytes = min(size_bytes, self._config.integer("script-memory-limit"))
@@ -407,12 +450,13 @@ class MemoryKeeper:
         self._pump.set_budget(limits.request, limits.growth_step)
         QUERIES.limit_bytes, QUERIES.on_shortage = limits.queries, self._review_queries
         self._limit_scripts(limits.scripts)
+        review_with(self)
         if self._replication is None:
             return
         evictor = self._engine.evictor
         evictor.set_ceiling(limits.data, limits.heap_room)
-        review_scripts_with(self._review_script)
         self._replication.limit_memory(limits.window, second_copy=limits.second_copy)
+        self._engine.effects.limit_growth(self._replication.settings.window_bytes)  # after a script
         if limits.data == evictor.limit_bytes <= usage.data:
             if self._replication.is_replica:
                 effect = "a replica can neither evict nor refuse, so give it as much memory as its primary"
@@ -423,6 +467,7 @@ class MemoryKeeper:
     def _lift_limits(self) -> None:
         self._is_due = False
         limit_resident(-1, 0)
+        review_with(None)
         QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
         self._pump.set_budget(0, 0)
         self._scripts.memory_limit_bytes = self._config.integer("script-memory-limit")

@@ -2,7 +2,7 @@
 
 Commands such as SORT and ZUNION build temporary results that are not accounted anywhere. The checks of node/memory/ are too
 infrequent for them, so the supervisor of long commands calls this module at its checkpoints.
-No check runs during a script either, so a script that grows asks for one here.
+No check runs during any other request either. So whatever can grow by much within one asks the keeper here.
 """
 
 from libc.stdint cimport int64_t
@@ -18,19 +18,34 @@ cdef int64_t PAGE_BYTES = resource.getpagesize()
 cdef int statm = -1
 cdef int64_t bytes_max = 0
 cdef int64_t last_bytes = 0
-cdef object script_reviewer = None
+cdef object keeper = None
 
 
-def review_scripts_with(reviewer):
-    """Sets the function that `review_script` calls; None: there is none."""
-    global script_reviewer
-    script_reviewer = reviewer
+def review_with(reviewer):
+    """Sets who answers the next four functions; None: there is no limit."""
+    global keeper
+    keeper = reviewer
 
 
 def review_script(int64_t stored_bytes, int64_t stream_bytes, int64_t given_bytes):
     """Has the limits computed again for a running script. The arguments are those of `Budget.after_script`."""
-    if script_reviewer is not None:
-        script_reviewer(stored_bytes, stream_bytes, given_bytes)
+    if keeper is not None:
+        keeper.review_script(stored_bytes, stream_bytes, given_bytes)
+
+
+def may_hold(int64_t held_bytes, int64_t coming_bytes):
+    """Whether a buffer of `held_bytes` may stay, if it will need `coming_bytes` more. Ask about once for each megabyte."""
+    return keeper is None or keeper.may_hold(held_bytes, coming_bytes)
+
+
+def may_store(int64_t size_bytes):
+    """Whether a transaction may begin that writes this much."""
+    return keeper is None or keeper.may_store(size_bytes)
+
+
+def may_forward(int64_t held_bytes, int64_t encoded_bytes):
+    """Whether a router may keep a transaction that takes `held_bytes` in its queue, and `encoded_bytes` as a request."""
+    return keeper is None or keeper.may_forward(held_bytes, encoded_bytes)
 
 
 def limit_resident(int statm_fd, int64_t limit_bytes):

@@ -173,3 +173,17 @@ def test_a_full_local_cache_keeps_its_keys_while_its_members_grow_a_little(node_
         keys_bytes += 64 << 10
     assert ceiling_bytes(keys_bytes, growth_mb=10) >= keys_bytes
     assert ceiling_bytes(keys_bytes, growth_mb=14) < keys_bytes
+
+
+def test_only_a_large_buffer_is_given_up_and_only_at_the_brink():
+    budget, brink = Budget(LIMIT, has_maxmemory=True), LIMIT - SHARE // 4
+    assert budget.may_hold(brink - 20 * MB, 200 * MB, 20 * MB)
+    assert not budget.may_hold(brink - 20 * MB, 200 * MB, 21 * MB)
+    assert budget.may_hold(LIMIT, SHARE // 4, MB)
+
+
+def test_a_transaction_counts_at_the_replicas_of_its_container():
+    budget = Budget(LIMIT, has_maxmemory=True, node_count=2)
+    assert budget.may_store(400 * MB, 50 * MB)
+    budget.local_replica_count = 1
+    assert not budget.may_store(400 * MB, 50 * MB)
