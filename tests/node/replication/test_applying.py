@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from client.resp import encode_command
 from node.command_table import command
+from node.engine.memory.resident import review_with
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError, Reply
 from node.engine.requests.session import Session
@@ -135,3 +138,34 @@ def test_what_looks_expired_here_is_still_there_for_the_primary(engine: Engine) 
     assert reader.feed(encode_command(b"GET", b"a")) == b"$-1\r\n"
     session.feed(encode_command(b"APPEND", b"a", b"2") + encode_command(b"PERSIST", b"a"))
     assert reader.feed(encode_command(b"GET", b"a")) == b"$2\r\n12\r\n"
+
+
+def long_transaction() -> bytes:
+    small = [encode_command(b"RPUSH", b"list", b"%d" % number + bytes(1000)) for number in range(3000)]
+    large = encode_command(b"SET", b"large", bytes(2 << 20))
+    return b"".join([MULTI, *small[:1500], b"\n", large, *small[1500:], EXEC])
+
+
+def test_a_transaction_of_several_pieces_is_applied_in_order(engine: Engine) -> None:
+    engine.effects.resize(8 << 20)
+    session, stream = applying(engine), long_transaction()
+    assert session.feed(stream) == b""
+
+    assert (session.applied_failure, session.applied_offset) == ("", 1000 + len(stream))
+    assert engine.effects.read(1000, 8 << 20) == stream
+    assert engine.keyspace.get(0, b"large") == bytes(2 << 20)
+    for number in (0, 1499, 1500, 2999):
+        reply = Session(engine).feed(encode_command(b"LINDEX", b"list", b"%d" % number))
+        assert reply.split(b"\r\n")[1] == b"%d" % number + bytes(1000)
+
+
+def test_a_transaction_that_does_not_fit_ends_the_stream_and_changes_nothing(engine: Engine) -> None:
+    session = applying(engine)
+    review_with(SimpleNamespace(may_hold=lambda held_bytes, _: held_bytes < 4 << 20))
+    try:
+        session.feed(long_transaction())
+    finally:
+        review_with(None)
+
+    assert "does not fit" in session.applied_failure
+    assert (session.applied_offset, engine.keyspace.size(0)) == (1000, 0)
