@@ -26,12 +26,20 @@ from node.engine.requests.registry cimport FLAG_NEEDS_ROUTER, FLAG_NO_MULTI, Com
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
+from node.engine.memory.resident import may_forward
+
 # The router applies these parameters to itself too (router/proxy/config_set.py), which it cannot do in a transaction.
 GUARDS = frozenset((
     "client-allow", "http-allow", "cluster-allow", "protected-mode", "requirepass", "spread-databases",
     "tls-auth-clients", "tls-ca-cert-dir", "tls-ca-cert-file", "tls-cert-file", "tls-key-file", "tls-port",
 ))
 
+cdef enum:
+    REVIEW_STEP_BYTES = 1 << 20  # a transaction that has grown by this much asks whether it still fits
+    FRAME_BYTES = 10  # around a word in a request
+    OBJECT_BYTES = 80  # a queued word's part of the Python objects
+
+cdef bytes NO_ROOM = b"OOM command not allowed: the transaction does not fit into what 'memory-limit' leaves."
 cdef bytes MULTI = b"*1\r\n$5\r\nMULTI\r\n"
 cdef bytes EXEC = b"*1\r\n$4\r\nEXEC\r\n"
 cdef bytes UNWATCH = b"*1\r\n$7\r\nUNWATCH\r\n"
@@ -58,6 +66,11 @@ cdef int queue(Pipeline client, Command command) except -1:
         client._report_crossslot(command.name)
         return TAKEN
     if client._queues():
+        if not _has_room(client):
+            client.transaction.queued.clear()
+            client.transaction.queued_bytes = client.transaction.word_count = 0
+            client._reject(command, NO_ROOM)
+            return TAKEN
         if slot != NO_SLOT:
             client.transaction.note_slot(slot)
         if client.home >= 0 and (client.transaction.slot == SEVERAL_SLOTS or client.node_watch is not None):
@@ -66,6 +79,21 @@ cdef int queue(Pipeline client, Command command) except -1:
     client.reply_simple("QUEUED")
     client.mute(mark)
     return TAKEN
+
+
+# Whether the transaction still fits with the command in argv.
+cdef bint _has_room(Pipeline client) except -1:
+    cdef Transaction transaction = client.transaction
+    cdef Py_ssize_t before_bytes = transaction.queued_bytes + transaction.word_count * FRAME_BYTES
+    cdef Py_ssize_t encoded_bytes = before_bytes, held_bytes
+    cdef int index
+    for index in range(client.argc):
+        encoded_bytes += client.argv[index].len_bytes + FRAME_BYTES
+    if encoded_bytes // REVIEW_STEP_BYTES == before_bytes // REVIEW_STEP_BYTES:
+        return True
+
+    held_bytes = encoded_bytes + (transaction.word_count + client.argc) * OBJECT_BYTES
+    return may_forward(held_bytes, encoded_bytes)
 
 
 cdef bint _sets_a_guard(Pipeline client, Command command) except -1:

@@ -24,9 +24,14 @@ from node.engine.requests.registry cimport (
 from node.engine.memory.span cimport Span, span_of, span_to_int64
 from node.engine.structures.members cimport Members, members_count
 
+from node.engine.memory.resident import may_store
+from node.engine.requests.reply import CommandError
+
 cdef enum:
     COMMAND_WORK = 16384  # more than most commands cost, so that slow ones without checkpoints cannot add up unnoticed
     WATCH_WORK = 1024
+    WORD_BYTES = 10  # about what a word takes besides its text, in the heap or in the stream
+    UNJUDGED_BYTES = 1 << 20  # the reserve of memory-limit holds a smaller transaction
     FROM_ONE = FLAG_WRITE | FLAG_DENYOOM | FLAG_MAY_REPLICATE  # EXEC has these flags if any queued command has them
     FROM_ALL = FLAG_STALE | FLAG_LOADING  # EXEC has these flags only if all queued commands have them
 
@@ -82,12 +87,16 @@ cdef class Transaction:
         cdef Command command = call.command
         cdef list words
         cdef Py_ssize_t mark
+        _require_room(self)
+
         call.running_script_or_multi = True
         call.transaction_effects = EFFECTS_PENDING
         forget_written()
         call.reply_array(len(self.queued))
+        self.queued.reverse()  # each command is freed when it has run, which leaves its memory to the stream
         try:
-            for words in self.queued:
+            while self.queued:
+                words = self.queued.pop()
                 checkpoint_quietly(COMMAND_WORK)
                 mark = call.out.used_bytes
                 try:
@@ -109,6 +118,16 @@ cdef class Transaction:
             call.dirty = 0
             call.close_transaction_effects()
         return 0
+
+
+# Its commands are judged one by one too, but that would leave half of it done, and does not count a replica's copies.
+cdef int _require_room(Transaction transaction) except -1:
+    cdef Py_ssize_t size_bytes = transaction.queued_bytes + transaction.word_count * WORD_BYTES
+    if size_bytes > UNJUDGED_BYTES and transaction.some_flags & FLAG_DENYOOM and not may_store(size_bytes):
+        raise CommandError(
+            "EXECABORT Transaction discarded because of: OOM command not allowed: its writes do not fit into what 'memory-limit' leaves."
+        )
+    return 0
 
 
 # 0 for a missing key. Otherwise 1, plus the number of live fields that have a TTL.
