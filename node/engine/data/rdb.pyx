@@ -81,6 +81,7 @@ from node.engine.data.idempotency_expiry import idempotent_stream
 from node.engine.data.tag_metadata import invalidated
 from node.engine.data.hidden_databases import own_database
 from node.engine.data.rdb_values import KIND_NAMES, SnapshotError, SnapshotOverrun, UnsupportedData
+from node.engine.memory.resident import may_hold
 from node.engine.structures.foreign_types import ARRAY
 from node.engine.structures.module_types import module_name
 
@@ -119,6 +120,7 @@ cdef enum:
 cdef size_t PINNED_BYTES_MIN = 1 << 20  # a string this large is sent in pieces, because there may be no memory for a copy
 cdef Py_ssize_t PINNED_PIECE_BYTES_MIN = 1 << 18
 cdef Py_ssize_t KEPT_BUFFER_BYTES = 1 << 20  # a larger buffer is freed after use
+cdef Py_ssize_t REVIEW_STEP_BYTES = 1 << 20  # a buffer that has grown by this much asks whether it still fits
 
 cdef enum:
     ENTRIES_PER_SIZE_CHECK = 32  # entries encoded between two checks of the output size
@@ -758,6 +760,27 @@ cdef class _PinnedString:
             value_unpin(&self.keyspace.store.values, self.value)
 
 
+cdef inline Py_ssize_t _waiting_bytes(_EncodingSink sink) noexcept:
+    return sink.out.used_bytes + sink.aside.used_bytes
+
+
+# The limit was set when the snapshot began, and one request can take the memory that was free then. `take` needs room for a copy.
+cdef inline int _review_growth(_EncodingSink sink, Py_ssize_t before_bytes) except -1:
+    cdef Py_ssize_t waiting_bytes = _waiting_bytes(sink)
+    if waiting_bytes // REVIEW_STEP_BYTES > before_bytes // REVIEW_STEP_BYTES and not may_hold(waiting_bytes, waiting_bytes):
+        _overrun(sink, "memory-limit leaves no room for more")
+    return 0
+
+
+# Frees the buffers at once, because the request that has filled them may need the memory before the next step.
+cdef int _overrun(_EncodingSink sink, str reason) except -1:
+    cdef Py_ssize_t waiting_bytes = _waiting_bytes(sink)
+    buf_free(&sink.out)
+    buf_free(&sink.aside)
+    sink.pinned, sink.pinned_aside = [], []
+    raise SnapshotOverrun(f"{waiting_bytes} bytes of the snapshot wait for its reader, {reason}")
+
+
 cdef class _EncodingSink(SnapshotSink):
     def __cinit__(self, Keyspace keyspace not None, Py_ssize_t limit_bytes):
         self._keyspace = keyspace
@@ -775,11 +798,8 @@ cdef class _EncodingSink(SnapshotSink):
         cdef uint8_t head[9]
         cdef uint8_t notes[NOTES_BYTES_MAX]
         cdef Py_ssize_t notes_bytes
-        cdef Py_ssize_t waiting_bytes = self.out.used_bytes + self.aside.used_bytes
-        if waiting_bytes > self.limit_bytes:
-            raise SnapshotOverrun(
-                f"{waiting_bytes} bytes of the snapshot wait for its reader, the limit is {self.limit_bytes}"
-            )
+        if _waiting_bytes(self) > self.limit_bytes:
+            _overrun(self, f"the limit is {self.limit_bytes}")
         if kind_lapses(kind) and self.version < VERSION_FIELDS:  # a bug, because the writer checked for such hashes
             raise SnapshotError(f"key {span_bytes(key)!r} has fields that expire, which the snapshot does not announce")
         if database != self._database:
@@ -808,9 +828,12 @@ cdef class _EncodingSink(SnapshotSink):
     cdef int entry(self, int database, uint32_t slot, Entry *entry) except -1:
         cdef Buf *out = &self.aside if self.large_open else &self.out
         cdef _PinnedString string
+        cdef Py_ssize_t before_bytes = _waiting_bytes(self)
         self._begin_entry(out, database, entry, value_kind(entry, self.form))
         if entry_encoding(entry) != ENCODING_LARGE or entry_value(entry).len_bytes < PINNED_BYTES_MIN:
-            return write_value(out, entry, self.form)
+            write_value(out, entry, self.form)
+            return _review_growth(self, before_bytes)
+
         write_length(out, entry_value(entry).len_bytes)
         string = _PinnedString()
         string.keyspace, string.value, string.at = self._keyspace, entry_value(entry), out.used_bytes

@@ -29,6 +29,10 @@ from libc.string cimport memcpy
 
 from node.engine.memory.entry cimport entry_bytes
 
+from node.engine.memory.resident import may_hold
+
+cdef size_t REVIEW_STEP_BYTES = 1 << 20  # copies that have grown by this much ask whether they still fit
+
 
 cdef bint delivery_begin(Delivery *delivery, Object *value, size_t early_limit_bytes) noexcept nogil:
     cdef uint8_t free_bits = <uint8_t> ~(value.reading | value.spoiled)
@@ -76,12 +80,20 @@ cdef void delivery_abandon(Delivery *delivery, Object *value) noexcept nogil:
     value.spoiled |= delivery.bit
 
 
+# The limit was set when the snapshot began, and one request can take the memory that was free then.
+cdef bint _may_grow(size_t held_bytes, size_t coming_bytes) noexcept with gil:
+    return may_hold(held_bytes, coming_bytes)
+
+
 cdef bint _keep(Delivery *delivery, const Entry *element) noexcept nogil:
     cdef size_t need = (entry_bytes(element) + 7) & ~(<size_t> 7)
     cdef size_t room
     cdef uint8_t *grown
     if delivery.early_bytes + need > delivery.early_limit_bytes:
         return False
+    if delivery.early_bytes % REVIEW_STEP_BYTES + need >= REVIEW_STEP_BYTES and not _may_grow(delivery.early_bytes + need, need):
+        return False
+
     if delivery.early_room - delivery.early_bytes < need:
         room = delivery.early_bytes + need + 4096
         if room < delivery.early_room * 2:
