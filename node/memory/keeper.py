@@ -1,6 +1,7 @@
 """Keeps a process within `memory-limit`: measures it, and takes the steps that budget.py chooses.
 
-It checks on a timer, and whenever the pump reports growth. Without a limit it only watches for one.
+It checks on a timer, and whenever the pump reports growth. Without a limit it only watches for one,
+and returns what large requests have left behind.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from node.engine.sockets.pump import Pump, boottime_ms
 from node.memory.budget import Budget, Limits, Step, Usage
 from node.memory.cgroup import Cgroup, CgroupLimit
 from node.memory.guests import ROOM_BYTES, Guests
+from node.memory.leftovers import Leftovers
 from node.memory.limits import clients_limit_bytes
 from node.memory.usage import measure
 from node.namespaces.statistics import unprotected_bytes
@@ -75,6 +77,7 @@ class MemoryKeeper:
         self._statm = -1  # kept open during `run`, because clients may use up all descriptors
         self._usage = Usage()
         self._guests = Guests()
+        self._leftovers = Leftovers(0)
         self._evicted_count = 0  # at the last check
         self._expected_outside_bytes = 0  # while a child process may still grow
         self._is_due = True  # a changed parameter has not been applied to the engine yet
@@ -99,6 +102,7 @@ class MemoryKeeper:
         self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         try:
             self._reconsider()
+            self._leftovers = Leftovers(self._process_bytes())
             task_status.started()
             alarm, cgroup_due_ms = Alarm(), 0
             while True:
@@ -108,6 +112,7 @@ class MemoryKeeper:
                     await alarm.sleep(next_beat_ms(now_ms, self._planned_beat_ms) - now_ms)
                 if now_ms >= cgroup_due_ms:
                     cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
+                    self._return_leftovers()
                     if self._read_cgroup() != self._cgroup_limit or self._count_nodes() != self._node_count:
                         self._reconsider()
                 elif self._planned_beat_ms == FULL_BEAT_MS and self._read_cgroup() != self._cgroup_limit:
@@ -155,6 +160,13 @@ class MemoryKeeper:
         self._apply(budget.limits(usage, is_copying=is_replica or self._engine.loading), usage)
         if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
             self._pause.cancel()
+
+    def _return_leftovers(self) -> None:
+        if self._leftovers.are_due(self._process_bytes()) and self._trim_malloc(hurry=False):
+            self._leftovers = Leftovers(self._process_bytes())
+
+    def _process_bytes(self) -> int:
+        return measure(self._pump, self._resident_bytes()[0]).process
 
     def _count_local_replicas(self, budget: Budget) -> None:
         if self._replication is not None:

@@ -275,7 +275,7 @@ cdef class Session(Blocking):
             self.in_at = 0
             self.inbuf.used_bytes = 0
             if self.inbuf.cap_bytes > KEPT_INPUT_BYTES:
-                buf_free(&self.inbuf)
+                _free_input(self)
         elif self.in_at > 64 * 1024 and self.in_at * 2 > self.inbuf.used_bytes:
             # Compact only when half is consumed. Compacting on every turn would be quadratic for a long pipeline.
             buf_drop_front(&self.inbuf, self.in_at)
@@ -879,3 +879,11 @@ cdef class Session(Blocking):
     @property
     def argument_bytes(self):
         return self.parser.argv_bytes
+
+
+# After a large request. Its list of arguments can be as large as its text, and a router's or replica's connection stays for good.
+cdef void _free_input(Session session) noexcept:
+    buf_free(&session.inbuf)
+    if session.parser.expected < 0 and session.parser.argv_base == 0 and session.parser.arrived.used_bytes == 0:
+        parser_free(&session.parser)
+        session.argv, session.argc = NULL, 0
