@@ -1,0 +1,104 @@
+"""In a well-filled container, a request completes or is refused. The kernel kills nothing."""
+
+import random
+from contextlib import ExitStack, nullcontext, suppress
+from math import inf
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from tests.support.drop_in_container import DropIn, has_caught_up, surviving
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+
+MB = 1 << 20
+BY_PATTERN = "for _, key in ipairs(redis.call('KEYS', '*:*')) do redis.call('DEL', key) end"
+BY_SCAN = """
+local cursor = '0'
+repeat
+    local found = redis.call('SCAN', cursor, 'MATCH', '*:*', 'COUNT', 1000)
+    cursor = found[1]
+    for _, key in ipairs(found[2]) do redis.call('UNLINK', key) end
+until cursor == '0'
+"""
+
+
+@pytest.fixture
+def drop_in(tmp_path):
+    made = DropIn(None, tmp_path / "cluster")
+    made.up += " --set save="
+    made.client.set_retry(Retry(NoBackoff(), 0))
+    with made.client:
+        yield made
+
+
+def fill_up(drop_in, value_bytes, prefix="", count_max=inf):
+    """Writes until the drop-in refuses. Returns the number of keys."""
+    value, count, step = random.Random(0).randbytes(value_bytes), 0, 100_000 // (value_bytes + 50)
+    assert drop_in.client.wait(1, 30_000) == 1
+    with suppress(redis.OutOfMemoryError):
+        while count < count_max:
+            drop_in.client.mset({f"{prefix}:{count + number}": value for number in range(step)})
+            count += step
+    wait_until(lambda: has_caught_up(drop_in), "the replica has caught up")
+    return count
+
+
+def full_syncs(drop_in):
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(redis.Redis(port=port)) for port in drop_in.node_ports]
+        return sum(node.info("stats")["sync_full"] for node in nodes)
+
+
+def test_the_usual_script_deletes_by_pattern_and_the_replica_follows(drop_in):
+    with surviving(drop_in, 512):
+        assert fill_up(drop_in, 100, "cache", 700_000) >= 700_000
+        syncs = full_syncs(drop_in)
+
+        drop_in.client.eval(BY_PATTERN, 0)
+
+        wait_until(lambda: has_caught_up(drop_in), "the replica has caught up")
+        assert (drop_in.client.dbsize(), full_syncs(drop_in)) == (1, syncs)
+
+
+def test_a_script_deletes_keys_whose_names_are_most_of_the_data(drop_in):
+    with surviving(drop_in):
+        fill_up(drop_in, 1, "long" * 100)
+        drop_in.client.eval(BY_SCAN, 0)
+        assert drop_in.client.dbsize() == 1
+
+
+@pytest.mark.parametrize("form", ["transaction", "script", "command"])
+def test_all_keys_are_deleted_beside_a_save(drop_in, form):
+    with surviving(drop_in, 512), redis.Redis(port=drop_in.node_ports[0]) as node:
+        keys = [f":{number}" for number in range(fill_up(drop_in, 2000))]
+        transaction = drop_in.client.pipeline()
+        if form == "transaction":
+            for key in keys:
+                transaction.delete(key)
+        elif form == "script":
+            transaction.eval(BY_PATTERN, 0)
+        else:
+            transaction.delete(*keys)
+
+        node.bgsave()
+        transaction.execute()
+
+        wait_until(lambda: not node.info("persistence")["rdb_bgsave_in_progress"], "the save has ended")
+        assert (drop_in.client.dbsize(), node.info("persistence")["rdb_last_bgsave_status"]) == (1, "ok")
+
+
+@pytest.mark.parametrize(("size_mb", "is_refused"), [(25, False), (48, True), (100, True)])
+def test_a_large_transaction_writes_all_or_nothing(drop_in, size_mb, is_refused):
+    with surviving(drop_in):
+        assert drop_in.client.wait(1, 30_000) == 1
+        transaction = drop_in.client.pipeline()
+        for number in range(size_mb * 100):
+            transaction.set(number, bytes(MB // 100))
+
+        with pytest.raises(redis.OutOfMemoryError) if is_refused else nullcontext():
+            transaction.execute()
+        assert drop_in.client.dbsize() == 1 + (0 if is_refused else size_mb * 100)
