@@ -82,7 +82,10 @@ cdef void delivery_abandon(Delivery *delivery, Object *value) noexcept nogil:
 
 # The limit was set when the snapshot began, and one request can take the memory that was free then.
 cdef bint _may_grow(size_t held_bytes, size_t coming_bytes) noexcept with gil:
-    return may_hold(held_bytes, coming_bytes)
+    try:
+        return may_hold(held_bytes, coming_bytes)
+    except MemoryError:
+        return False
 
 
 cdef bint _keep(Delivery *delivery, const Entry *element) noexcept nogil:
