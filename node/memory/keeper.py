@@ -29,8 +29,8 @@ from node.engine.sockets.pump import Pump, boottime_ms
 from node.memory.budget import Budget, Limits, Step, Usage
 from node.memory.cgroup import Cgroup, CgroupLimit
 from node.memory.guests import ROOM_BYTES, Guests
-from node.memory.leftovers import Leftovers
 from node.memory.limits import clients_limit_bytes
+from node.memory.malloc_leftovers import Leftovers
 from node.memory.usage import measure
 from node.namespaces.statistics import unprotected_bytes
 from node.snapshots.paced_snapshot import open_snapshots

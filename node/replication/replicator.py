@@ -324,11 +324,12 @@ class Replicator:
             self._wire.close(session, "the replication link is not needed any more")
 
     def _take_step(self) -> None:
-        if isinstance(self._step, Load):
-            load, self._step = self._step, None
+        if isinstance(load := self._step, Load):
+            self._step = None
             self._begin_load(load)
-        if isinstance(self._step, Stream):
-            stream, self._step = self._step, None
+
+        if isinstance(stream := self._step, Stream):
+            self._step = None
             self._hand_over(stream)
 
     def _note_progress(self) -> None:

@@ -63,8 +63,11 @@ class SyncFile:
             await self.pause(POLL_INTERVAL_MS)
             return False
 
-        pieces, is_last = self._waiting, self.is_complete
-        self._waiting, self._waiting_bytes = [], 0
+        pieces = self._waiting
+        is_last = self.is_complete  # more may be appended during the write
+        self._waiting = []
+        self._waiting_bytes = 0
+
         await self._blocking(self._write, pieces, is_last)
         return is_last
 

@@ -22,7 +22,7 @@ cdef object keeper = None
 
 
 def review_with(reviewer):
-    """Sets who answers the next four functions; None: there is no limit."""
+    """Registers the MemoryKeeper that the functions below ask; None if there is no limit."""
     global keeper
     keeper = reviewer
 

@@ -5,7 +5,7 @@ import redis
 
 from bench.fairness import targets
 from bench.harness.servers import grapevine_kind
-from node.memory.leftovers import Leftovers
+from node.memory.malloc_leftovers import Leftovers
 from tests.support.waiting import wait_until
 
 MB = 1 << 20
