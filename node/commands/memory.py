@@ -99,7 +99,7 @@ def doctor(session: Session, _args: list[bytes]) -> Reply:
 def _budget_complaints(node: ProcessContext) -> Iterator[str]:
     evictor, events = node.engine.evictor, node.engine.event_counts
     ceiling = evictor.ceiling_bytes
-    if ceiling and not evictor.maxmemory_bytes:
+    if not evictor.maxmemory_bytes and 0 < ceiling < 2 * node.engine.keyspace.memory()["used_bytes"]:
         yield f"maxmemory is not set: memory-limit refuses writes at about {human(ceiling)} of data."
     elif 0 < ceiling < evictor.maxmemory_bytes:
         yield f"memory-limit leaves {human(ceiling)} for data, less than maxmemory."

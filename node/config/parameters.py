@@ -220,7 +220,7 @@ MEMORY_PARAMETERS = (
     Parameter(
         "memory-limit", MemoryOrAuto(), -1, unit="bytes", grapevine_only=True, not_shared=OWN_VALUE,
         doc="Memory limit for the whole process (docs/operate/memory.md). `auto`: the limit of its cgroup or"
-        " container, if there is one. 0: no limit.",
+        " container, or else 15/16 of the machine's memory. 0: no limit.",
     ),
     Parameter(
         "maxmemory-clients", MemoryOrPercent(), 0, unit="bytes",

@@ -64,7 +64,7 @@ class Usage(NamedTuple):
         namespaces: their prefixes, and the key sets and ghosts of those that evict.
         forecast: the sample of keys for INFO hitratio.
         process: the rest of the resident memory: interpreter, code, tiering's buffers, malloc's free pages.
-        outside: what other processes and the kernel hold in the same cgroup.
+        outside: what other processes and the kernel hold in the same cgroup, or else on the machine.
     """
 
     keys: int = 0

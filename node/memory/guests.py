@@ -1,4 +1,4 @@
-"""The commands that run in a local cluster's container for a while: `grapevine status`, a health check.
+"""The commands that run in a node's container for a while: `grapevine status`, a health check.
 
 The nodes keep room for one, and evict nothing while it stays within that room. A command of ours counts for
 as long as it runs. Its command line shows it from the first moment. It then also becomes the kernel's first
@@ -18,6 +18,7 @@ from typing import Final
 
 PROC: Final = Path("/proc")
 ROOM_BYTES: Final = 48 << 20  # the largest commands take about 42 MB
+ROOM_PARTS_MIN: Final = 4  # that room takes at most one of them in a tiny container
 FORK_BYTES: Final = 8 << 20  # the shared pages that a server and its converting child copy
 STRANGER_S: Final = 2.0
 REVIEW_BYTES: Final = 256 << 10  # after this much growth, a known process may have become a command

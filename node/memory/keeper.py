@@ -28,8 +28,9 @@ from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.memory.budget import Budget, Limits, Step, Usage
 from node.memory.cgroup import Cgroup, CgroupLimit
-from node.memory.guests import ROOM_BYTES, Guests
+from node.memory.guests import ROOM_BYTES, ROOM_PARTS_MIN, Guests
 from node.memory.limits import clients_limit_bytes
+from node.memory.machine import MachineLimit
 from node.memory.malloc_leftovers import Leftovers
 from node.memory.usage import measure
 from node.namespaces.statistics import unprotected_bytes
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 FULL_BEAT_MS: Final = 100  # the check interval above half of the limit
 QUICK_BEAT_MS: Final = 10  # for snapshots and loading, whose growth the pump does not report
 CGROUP_BEAT_MS: Final = 5 * IDLE_BEAT_MS  # a container can be resized
+AMPLE_BYTES: Final = 2 << 30  # of free memory; no snapshot's buffer takes that within such a beat
 WORK_S: Final = 0.002  # time limit of one step per check; ten times that when the reserve is half used
 TRIM_SHARE: Final = 0.1  # malloc_trim visits every free block, so it may use only this share of the time
 MAKE_ROOM_S: Final = 45.0  # to evict keys for a child process
@@ -59,7 +61,7 @@ class MemoryKeeper:
 
     Args:
         replication: None for a router.
-        cgroup: where `memory-limit auto` comes from; None: this process's.
+        cgroup: where `memory-limit auto` comes from, unless the machine is smaller; None: this process's.
 
     Attributes:
         budget: None while there is no limit.
@@ -72,7 +74,7 @@ class MemoryKeeper:
         self._config, self._pump, self._replication = config, pump, replication
         self._engine, self._scripts = pump.engine, scripts_in(pump.engine)
         self._cgroup = cgroup or Cgroup()
-        self._cgroup_limit: CgroupLimit | None = None
+        self._auto_limit: CgroupLimit | MachineLimit | None = None
         self._siblings, self._node_count = Siblings.of(config), 1
         self._statm = -1  # kept open during `run`, because clients may use up all descriptors
         self._usage = Usage()
@@ -113,9 +115,9 @@ class MemoryKeeper:
                 if now_ms >= cgroup_due_ms:
                     cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
                     self._return_leftovers()
-                    if self._read_cgroup() != self._cgroup_limit or self._count_nodes() != self._node_count:
+                    if self._read_limit() != self._auto_limit or self._count_nodes() != self._node_count:
                         self._reconsider()
-                elif self._planned_beat_ms == FULL_BEAT_MS and self._read_cgroup() != self._cgroup_limit:
+                elif self._planned_beat_ms == FULL_BEAT_MS and self._read_limit() != self._auto_limit:
                     self._reconsider()  # its owner raises the limit of a full container, and scales at once
                 self.check()
         finally:
@@ -258,31 +260,47 @@ class MemoryKeeper:
         return [
             ("mem_account_outside", self._usage.outside if budget else 0),
             ("memory_limit", budget.limit_bytes if budget else 0),
-            ("memory_limit_source", "none" if not budget else "cgroup" if self._cgroup_limit else "config"),
+            ("memory_limit_source", self._source),
             ("memory_limit_scope", "shared" if self._cgroup_limit and self._siblings else "own"),
             ("memory_limit_for_data", self._engine.evictor.ceiling_bytes),
             *[(event, counts.get(event, 0)) for event in _EVENTS],
         ]
 
+    @property
+    def _cgroup_limit(self) -> CgroupLimit | None:
+        return self._auto_limit if isinstance(self._auto_limit, CgroupLimit) else None
+
+    @property
+    def _source(self) -> str:
+        if self._auto_limit is not None:
+            return "cgroup" if self._cgroup_limit else "machine"
+        return "config" if self.budget else "none"
+
     def _beat_ms(self) -> int:
         if self.budget is None:
             return IDLE_BEAT_MS if self._is_due else CGROUP_BEAT_MS
-        if self._engine.loading or open_snapshots(self._engine) or self.budget.at_brink(self._usage):
+        if self._engine.loading or self.budget.at_brink(self._usage):
+            return QUICK_BEAT_MS
+        if self.budget.free_bytes(self._usage) > AMPLE_BYTES:
+            return CGROUP_BEAT_MS
+        if open_snapshots(self._engine):
             return QUICK_BEAT_MS
         return FULL_BEAT_MS if 2 * self._usage.total > self.budget.limit_bytes else IDLE_BEAT_MS
 
-    def _read_cgroup(self) -> CgroupLimit | None:
+    def _read_limit(self) -> CgroupLimit | MachineLimit | None:
+        """That of `memory-limit auto`; None for another setting."""
         if self._config.integer("memory-limit") >= 0:
             return None
         try:
-            return self._cgroup.limit()
+            cgroup, machine = self._cgroup.limit(), MachineLimit.read()
         except OSError as error:
-            log.debug("cannot read the cgroup's memory limit: %s", error)
-            return self._cgroup_limit
+            log.debug("cannot read the memory limit: %s", error)
+            return self._auto_limit
+        return cgroup if cgroup and cgroup.limit_bytes <= machine.total_bytes else machine
 
     def _count_nodes(self) -> int:
         """The nodes that have the limit in common."""
-        if self._siblings is None or self._cgroup_limit is None:
+        if self._siblings is None or self._auto_limit is None:
             return 1
         try:
             return self._siblings.count_nodes()
@@ -295,7 +313,7 @@ class MemoryKeeper:
         if self._statm < 0:
             return
         config, before = self._config, self.budget
-        self._cgroup_limit = found = self._read_cgroup()
+        self._auto_limit = found = self._read_limit()
         limit_bytes = found.limit_bytes if found else max(0, config.integer("memory-limit"))
         self._node_count = self._count_nodes()
         self.budget = None
@@ -305,7 +323,7 @@ class MemoryKeeper:
                 has_maxmemory=config.integer("maxmemory") > 0 or self._replication is None,
                 backlog_bytes=config.integer("repl-backlog-size"),
                 node_count=self._node_count,
-                guest_room_bytes=ROOM_BYTES if found and self._siblings else 0,
+                guest_room_bytes=self._guest_room_bytes(),
             )
         self._pump.limit_clients(clients_limit_bytes(config, limit_bytes))
         self._is_due = True
@@ -313,10 +331,16 @@ class MemoryKeeper:
         if limit_bytes and (before is None or before.limit_bytes != limit_bytes):
             self._announce(limit_bytes)
 
+    def _guest_room_bytes(self) -> int:
+        """A router alone in its container has no keys that a command could cost."""
+        has_nodes = self._replication is not None or self._siblings is not None
+        limit = self._cgroup_limit
+        return min(ROOM_BYTES, limit.limit_bytes // ROOM_PARTS_MIN) if limit and has_nodes else 0
+
     def _announce(self, limit_bytes: int) -> None:
-        limit = f"memory-limit is {limit_bytes >> 20} MB{', from the cgroup' if self._cgroup_limit else ''}"
+        limit = f"memory-limit is {limit_bytes >> 20} MB, from the {self._source}"
         maxmemory, ceiling = self._config.integer("maxmemory"), self._engine.evictor.ceiling_bytes
-        if self._replication is not None and not maxmemory:
+        if self._replication is not None and not maxmemory and self._source != "machine":
             log.warning(
                 "%s, and maxmemory is not set: the node refuses writes at about %d MB of data. Set"
                 " maxmemory to evict keys instead", limit, ceiling >> 20,
@@ -344,12 +368,12 @@ class MemoryKeeper:
         return int(resident) * _PAGE_BYTES, (int(resident) - int(shared)) * _PAGE_BYTES
 
     def _outside_bytes(self, anonymous_bytes: int) -> int:
-        if self._cgroup_limit is None:
+        if self._auto_limit is None:
             return 0
         try:
-            return max(0, self._cgroup_limit.used_bytes() - anonymous_bytes)
+            return max(0, self._auto_limit.used_bytes() - anonymous_bytes)
         except OSError as error:
-            log.debug("cannot read the cgroup's memory use: %s", error)
+            log.debug("cannot read the memory that other processes use: %s", error)
             return self._usage.outside
 
     def _count_guests(self, limit: CgroupLimit, total_bytes: int, code_bytes: int) -> None:
@@ -442,7 +466,7 @@ class MemoryKeeper:
         """See Budget.may_forward."""
         if (budget := self.budget) is None:
             return True
-        has_nodes = self._cgroup_limit is not None and self._siblings is not None
+        has_nodes = self._auto_limit is not None and self._siblings is not None
         return self._fits(
             lambda total: budget.may_forward(total, held_bytes, encoded_bytes, has_nodes=has_nodes)
         )

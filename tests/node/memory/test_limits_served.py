@@ -1,6 +1,7 @@
 """Real processes under maxmemory-clients and memory-limit."""
 
 import socket
+import subprocess
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 
@@ -8,11 +9,12 @@ import pytest
 import redis
 
 from bench.fairness import targets
-from bench.harness.cgroups import own_cgroup
+from bench.harness.cgroups import entering, own_cgroup
 from bench.harness.client import Client, CommandRefused
 from bench.harness.servers import grapevine_kind, running
 from bench.memory_limit import MB, STALLS, confined, status_bytes, write
 from client.resp import encode_command
+from deploy.local.spawn import grapevine_argv
 from tests.cluster.group import running_group
 from tests.support.waiting import wait_until
 
@@ -42,6 +44,11 @@ def limited(port, limit="2mb"):
 
 def evicted(admin):
     return admin.info("stats")["evicted_clients"]
+
+
+def has_made_room(client):
+    info = client.info("memory")
+    return int(info["used_memory"]) <= int(info["memory_limit_for_data"])
 
 
 def holding(stack, port, data):
@@ -285,6 +292,49 @@ def test_the_kernel_does_not_kill_a_node_with_default_settings(tmp_path):
         assert write(client, b"a", 4000, 200 * MB)[b"-OOM"] > 0
         info = client.info("memory")
         assert (info["memory_limit"], info["memory_limit_source"]) == (str(128 * MB), "cgroup")
+
+
+def test_without_a_container_the_machine_is_the_limit(tmp_path):
+    meminfo = tmp_path / "meminfo"
+    meminfo.write_text("MemTotal: 262144 kB\nSwapFree: 0 kB\nAnonPages: 65536 kB\nShmem: 0 kB\n")
+    on_machine = [
+        "unshare",
+        "--mount",
+        "sh",
+        "-c",
+        'mount --bind "$0" /proc/meminfo && exec "$@"',
+        str(meminfo),
+    ]
+    if subprocess.run([*on_machine, "true"], check=False).returncode:
+        pytest.skip("needs a mount namespace")
+
+    ours = grapevine_kind()
+    kind = replace(ours, argv=lambda port, home: [*on_machine, *ours.argv(port, home)])
+    with running(kind, tmp_path / "node") as server, redis.Redis(port=server.port) as client:
+        info = client.info("memory")
+        assert (info["memory_limit"], info["memory_limit_source"]) == (240 * MB, "machine")
+        with pytest.raises(redis.OutOfMemoryError):
+            client.eval("for n = 1, 400 do redis.call('SETRANGE', n, 1000000, 'x') end", 0)
+        assert status_bytes(server, "VmHWM") < 240 * MB
+
+
+@pytest.mark.long
+@pytest.mark.skipif(own_cgroup() is None, reason="needs a memory cgroup that it may write to")
+def test_a_command_in_the_container_of_a_full_node_evicts_nothing(tmp_path):
+    settings = "maxmemory=192mb", "maxmemory-policy=allkeys-lru"
+    with (
+        confined(own_cgroup(), tmp_path, 256 * MB, *settings) as (server, group),
+        Client(server.port) as client,
+    ):
+        write(client, b"a", 1000, 300 * MB)
+        client.ask([encode_command(b"CONFIG", b"SET", b"maxmemory", b"193mb")])  # it judges its room now
+        wait_until(lambda: has_made_room(client), "the writes' evictions have ended")
+        key_count = client.integer(b"DBSIZE")
+        status = grapevine_argv(["status", "--port", str(server.port)])
+        done = subprocess.run([*entering(group), *status], capture_output=True, text=True, check=False)
+
+        assert str(server.port) in done.stdout, done.stderr
+        assert client.integer(b"DBSIZE") == key_count > 100_000
 
 
 def test_a_router_survives_a_reply_beyond_its_limit(servers):
