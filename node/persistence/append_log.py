@@ -138,6 +138,7 @@ class AppendLog:
 
     Attributes:
         trouble: why writes are refused; '' if they are accepted.
+        is_overrun: the clients were too fast for the last rewrite. The disk is not to blame.
     """
 
     def __init__(
@@ -158,6 +159,7 @@ class AppendLog:
         clock_ms: Callable[[], int],
     ) -> None:
         self.trouble = ""
+        self.is_overrun = False
         self.manifest = LogManifest()
         self._engine = engine
         self._pump = pump
@@ -190,7 +192,6 @@ class AppendLog:
         self._prepared_fd = -1
         self._took_s = -1
         self._good = True
-        self._is_overrun = False  # the clients were too fast for the last rewrite; the disk is not to blame
         self._rewrites = 0
         self._failures = 0
         self._has_read_manifest = False
@@ -236,7 +237,7 @@ class AppendLog:
         """Why the disk does not take the log; '' if it does. A rewrite that closes a gap is no failure."""
         if self.trouble not in ("", GAP):
             return self.trouble
-        has_bad_disk = not self._good and not self._is_overrun
+        has_bad_disk = not self._good and not self.is_overrun
         return "its rewrite has failed" if self.on and not self._complete and has_bad_disk else ""
 
     def holds(self, offset: int) -> bool:
@@ -664,10 +665,12 @@ class AppendLog:
         """Writes a new base, and deletes the files that it replaces."""
         trouble, is_overrun = "", False
         try:
-            if self._writer is None:
-                await self._write_base_alone(rewrite)
-            else:
-                await self._write_base(rewrite, self._writer)
+            try:
+                await self._try_base(rewrite)
+            except SnapshotOverrun as error:
+                log.warning("the rewrite of the log begins again: %s", error)
+                self.is_overrun = True
+                await self._try_base(rewrite)
         except SaveCancelled:
             return
         except OSError as error:
@@ -679,7 +682,7 @@ class AppendLog:
         finally:
             self._rewrite = None
         self._good = not trouble
-        self._is_overrun = is_overrun
+        self.is_overrun = is_overrun
         if not trouble:
             self._failures = self._retry_ms = 0
             self._took_s = (self._clock_ms() - rewrite.began_ms) // 1000
@@ -688,6 +691,12 @@ class AppendLog:
         delay_ms = min(RETRY_MS << min(self._failures - 1, 16), RETRY_MS_MAX) if self.has_all else RETRY_MS
         self._retry_ms = self._clock_ms() + delay_ms
         log.error("cannot write a new base of the log in %s: %s", self.directory, trouble)
+
+    async def _try_base(self, rewrite: _Rewrite) -> None:
+        if self._writer is None:
+            await self._write_base_alone(rewrite)
+        else:
+            await self._write_base(rewrite, self._writer)
 
     async def _write_base_alone(self, rewrite: _Rewrite) -> None:
         """Writes a base without increments while the log is off. A start with `appendonly yes` loads it."""
@@ -709,6 +718,7 @@ class AppendLog:
             files=self._files,
             blocking=self._blocking,
             pause=self._jobs.pause,
+            pressure=lambda: float(self.is_overrun),
             wanted=wanted,
             may_finish=self._has_switched,
             sync_often=self._config.flag("aof-rewrite-incremental-fsync"),

@@ -51,6 +51,7 @@ from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
 from node.snapshots.disk import Blocking, Files
+from node.snapshots.overflow_file import OverflowFile
 from node.snapshots.paced_snapshot import PacedSnapshot
 from node.snapshots.saving import SaveCancelled, write_snapshot
 from node.write_refusals import Reason, WriteRefusals
@@ -65,8 +66,8 @@ BUSY_RETRY_MS: Final = 100
 PROXIED_STEP_US: Final = 300
 PROXIED_STEP_SHARE: Final = 0.1
 AWAITED_PRESSURE: Final = 0.3  # steps then get about two thirds of the time
-OVERRUNS_MAX: Final = 3  # then the save fails, and the next one succeeds because writes are refused
 FLUSHALL_MS: Final = 1_000  # how long the reply to FLUSHALL waits for the new snapshot file
+OVERFLOW_NAME: Final = "snapshot.overflow"
 IN_PROGRESS: Final = "ERR Background save already in progress"
 IN_PIECES: Final = "ERR this node has only a part of its data just now: the file would lose the rest"
 # Redis's error texts, which client libraries recognise.
@@ -99,7 +100,7 @@ class _Save:
     wanted: bool = True
     snapshot: PacedSnapshot | None = None
     is_awaited: bool = False  # by SAVE, a stop or a slot move
-    overruns: int = 0
+    was_outrun: bool = False
     later: _Moment | None = None  # the save begins again with this one
     source: Path | None = None  # another node's file, which is linked if it still fits
 
@@ -177,6 +178,7 @@ class Persistence(DataFiles):
         self._tried_offset = -1  # for which `secure` has begun a snapshot
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
         self._outdatings = 0  # counts `save_anew`
+        self._is_outrun = False  # the next snapshot must expect more changes than its buffer holds
         self._given_up = ""  # the last file of `keep_copy`
         self._linked = LinkedSaves()
         self._is_drop_in = config.flag("router-hide-cluster") and Siblings.of(config) is not None
@@ -756,13 +758,11 @@ class Persistence(DataFiles):
                     return None
                 raise
             except SnapshotOverrun as error:
-                save.overruns += 1
-                if save.overruns == OVERRUNS_MAX:
-                    raise
                 log.warning("the save begins again: %s", error)
-                save.is_awaited = True
+                self._is_outrun = save.was_outrun = save.is_awaited = True
                 return None
 
+        self._is_outrun = save.was_outrun  # a drop-in's router then asks for another moment
         self._saved_changes = moment.changes
         self._saved_position = moment.position
         if (outdatings, moment.due_ms) == (self._outdatings, self._save_due_ms):
@@ -797,6 +797,12 @@ class Persistence(DataFiles):
         # Writes and slot moves may wait for a log's first base.
         is_routine = self.log.has_all or not self.log.on
         is_gentle = is_routine and self._config.flag("router-hide-cluster")
+
+        limit_bytes, overflow = settings.window_bytes, None
+        if self._is_outrun or self.log.is_overrun:
+            limit_bytes = max(limit_bytes, self._replication.window_bytes_max)
+            overflow = OverflowFile(self._files, Path(self._config.text("dir"), OVERFLOW_NAME))
+
         return PacedSnapshot(
             self._engine,
             {
@@ -805,10 +811,11 @@ class Persistence(DataFiles):
                 b"ctime": b"%d" % self._now_s(),
                 b"used-mem": b"%d" % self._engine.keyspace.memory()["used_bytes"],
             },
-            limit_bytes=settings.window_bytes,
+            limit_bytes=limit_bytes,
             packed=self._config.flag("rdbcompression"),
             summed=self._config.flag("rdbchecksum"),
             graphs=True,
+            overflow=overflow,
             step_us=PROXIED_STEP_US if is_gentle else settings.step_us,
             step_share=PROXIED_STEP_SHARE if is_gentle else settings.step_share,
             # Through a proxy, even a client that sends back to back looks like a light load.

@@ -126,7 +126,7 @@ class ReplicationManager:
         self.feeder.is_replica = lambda: not self.copy.is_leading
         self.throttling = Throttling(engine, pump, self.feeder, lambda: self.settings, clock_ms, self._wake)
         self.failover = FailoverCommand(engine, pump, self.feeder, self, clock_ms)
-        self._window_bytes_max = 0
+        self.window_bytes_max = 0  # what the memory budget allows; 0: there is none
         for name in PARAMETERS:
             config.on_change(name, self._settings_changed)
         config.on_change("repl-diskless-load", partial(setattr, self.replicator.second_copy, "mode"))
@@ -215,8 +215,8 @@ class ReplicationManager:
             second_copy: whether a full sync has room to keep the old data; None: unknown.
         """
         self.replicator.second_copy.fits_memory = second_copy
-        if window_bytes != self._window_bytes_max:
-            self._window_bytes_max = window_bytes
+        if window_bytes != self.window_bytes_max:
+            self.window_bytes_max = window_bytes
             self._settings_changed(None)
 
     def cut_backlog(self, kept_bytes: int) -> None:
@@ -472,7 +472,7 @@ class ReplicationManager:
 
     # --- inside ---------------------------------------------------------------------------------------------
     def _settings_changed(self, _value: object) -> None:
-        self.settings = settings_of(self._config, self._window_bytes_max)
+        self.settings = settings_of(self._config, self.window_bytes_max)
         self.link.settings = self.settings
         self._engine.effects.limit_growth(self.settings.window_bytes)
         self.feeder.check_ring()

@@ -20,6 +20,7 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.namespaces.manager import namespace_facts
+from node.snapshots.overflow_file import OverflowFile
 from node.snapshots.saved_indexes import CATALOG_FIELD, GRAPH_FIELD, catalog_fields, indexes_of
 from node.snapshots.slot_marks import mark_facts
 from node.snapshots.throttle import Throttle
@@ -217,6 +218,7 @@ class PacedSnapshot(Paced):
     Args:
         facts: auxiliary fields to add to those that every snapshot has.
         graphs: also write the HNSW graphs of search indexes.
+        overflow: see SnapshotWriter. It is closed with the snapshot.
         newest_version, packed, summed, databases: see SnapshotWriter. For the other arguments see Paced.
 
     Raises:
@@ -235,6 +237,7 @@ class PacedSnapshot(Paced):
         summed: bool = True,
         databases: Sequence[int] | None = None,
         graphs: bool = False,
+        overflow: OverflowFile | None = None,
         step_us: int,
         step_share: float,
         hurries_when_light: bool = False,
@@ -264,7 +267,9 @@ class PacedSnapshot(Paced):
             packed=packed,
             summed=summed,
             databases=databases,
+            overflow=overflow,
         )
+        self._overflow = overflow
         indexes = indexes_of(engine) if graphs and CATALOG_FIELD in every_fact else None
         self._graphs = None if indexes is None else indexes.graph_fields()
         self.version = writer.version
@@ -281,6 +286,11 @@ class PacedSnapshot(Paced):
             clock_ms=clock_ms,
             work_us=work_us,
         )
+
+    def close(self) -> None:
+        super().close()
+        if self._overflow is not None:
+            self._overflow.close()
 
     def _encode(self, want_bytes: int) -> bool:
         if self._graphs is None or not isinstance(self._writer, SnapshotWriter):

@@ -137,10 +137,18 @@ cdef class _EncodingSink(SnapshotSink):
     cdef int _select(self, Buf *out, int database) except -1
 
 
+# Passes the entries that it encodes to a file, which is read back when the walk has ended.
+cdef class _OverflowSink(_EncodingSink):
+    cdef object file
+
+    cdef int flush(self) except -1
+
+
 cdef class SnapshotWriter:
     cdef readonly int version  # the oldest RDB version that can hold the file's contents
     cdef readonly uint64_t written_bytes  # taken so far
     cdef _EncodingSink _sink
+    cdef _OverflowSink _overflow  # None without a file for that
     cdef Snapshot _snapshot
     cdef uint64_t _crc
     cdef Py_ssize_t _summed_bytes  # the bytes of `out` that are already in _crc

@@ -119,6 +119,7 @@ cdef enum:
 
 cdef size_t PINNED_BYTES_MIN = 1 << 20  # a string this large is sent in pieces, because there may be no memory for a copy
 cdef Py_ssize_t PINNED_PIECE_BYTES_MIN = 1 << 18
+cdef Py_ssize_t OVERFLOW_PIECE_BYTES = 1 << 18
 cdef Py_ssize_t KEPT_BUFFER_BYTES = 1 << 20  # a larger buffer is freed after use
 cdef Py_ssize_t REVIEW_STEP_BYTES = 1 << 20  # a buffer that has grown by this much asks whether it still fits
 
@@ -760,6 +761,10 @@ cdef class _PinnedString:
             value_unpin(&self.keyspace.store.values, self.value)
 
 
+cdef inline bint _is_long_string(Entry *entry) noexcept:
+    return entry_encoding(entry) == ENCODING_LARGE and entry_value(entry).len_bytes >= PINNED_BYTES_MIN
+
+
 cdef inline Py_ssize_t _waiting_bytes(_EncodingSink sink) noexcept:
     return sink.out.used_bytes + sink.aside.used_bytes
 
@@ -830,7 +835,7 @@ cdef class _EncodingSink(SnapshotSink):
         cdef _PinnedString string
         cdef Py_ssize_t before_bytes = _waiting_bytes(self)
         self._begin_entry(out, database, entry, value_kind(entry, self.form))
-        if entry_encoding(entry) != ENCODING_LARGE or entry_value(entry).len_bytes < PINNED_BYTES_MIN:
+        if not _is_long_string(entry):
             write_value(out, entry, self.form)
             return _review_growth(self, before_bytes)
 
@@ -898,6 +903,30 @@ cdef class _EncodingSink(SnapshotSink):
         return 0
 
 
+cdef class _OverflowSink(_EncodingSink):
+    cdef int entry(self, int database, uint32_t slot, Entry *entry) except -1:
+        cdef Py_ssize_t at_bytes = 0, len_bytes, piece_bytes
+        self._begin_entry(&self.out, database, entry, value_kind(entry, self.form))
+        if not _is_long_string(entry):
+            write_value(&self.out, entry, self.form)
+            return self.flush() if self.out.used_bytes >= OVERFLOW_PIECE_BYTES else 0
+
+        len_bytes = entry_value(entry).len_bytes
+        write_length(&self.out, len_bytes)
+        while at_bytes < len_bytes:
+            piece_bytes = min(len_bytes - at_bytes, OVERFLOW_PIECE_BYTES)
+            buf_append(&self.out, value_bytes(entry_value(entry)) + at_bytes, piece_bytes)
+            self.flush()
+            at_bytes += piece_bytes
+        return 0
+
+    cdef int flush(self) except -1:
+        if self.out.used_bytes > 0:
+            self.file.write(PyBytes_FromStringAndSize(<const char *> self.out.data, self.out.used_bytes))
+            self.out.used_bytes = 0
+        return 0
+
+
 # Returns the oldest RDB version that can hold the whole keyspace, and that a reader of newest_version can load.
 cdef int _version_of(Keyspace keyspace, int newest_version, bint functions) except -1:
     idempotent = idempotent_stream(keyspace)
@@ -937,6 +966,7 @@ cdef class SnapshotWriter:
         bint packed=False,
         bint summed=True,
         databases=None,
+        overflow=None,
     ):
         cdef bytes text
         self.version = _version_of(keyspace, newest_version, len(functions) > 0)
@@ -958,6 +988,12 @@ cdef class SnapshotWriter:
             write_length(&self._sink.out, <uint64_t> PyBytes_GET_SIZE(text))
             buf_append(&self._sink.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
         self._snapshot = Snapshot(keyspace, self._sink, databases=databases)
+
+        if overflow is not None:
+            self._snapshot.early_sink = self._overflow = _OverflowSink(keyspace, limit_bytes + OVERFLOW_PIECE_BYTES)
+            self._overflow.file = overflow
+            self._overflow.version = self.version
+            self._overflow.form = self._sink.form
 
     def __enter__(self):
         return self
@@ -987,12 +1023,21 @@ cdef class SnapshotWriter:
         while more and not self._sink.full():
             more = self._snapshot.step(ENTRIES_PER_SIZE_CHECK)
         more = more or len(self._sink.pinned) > 0  # the checksum must wait for the pinned strings
+        if not more and self._overflow is not None:
+            more = self._read_overflow()
         if ends and not more:
             buf_append(&self._sink.out, &end, 1)
             self._sum()
             buf_append(&self._sink.out, &self._crc, 8)
             self._summed_bytes += 8
         return more
+
+    def _read_overflow(self):
+        """Appends the next piece of the overflow. Returns False at its end."""
+        self._overflow.flush()
+        cdef bytes piece = self._overflow.file.read()
+        buf_append(&self._sink.out, PyBytes_AS_STRING(piece), PyBytes_GET_SIZE(piece))
+        return len(piece) > 0
 
     def _sum(self):
         cdef Buf *out = &self._sink.out

@@ -93,6 +93,8 @@ cdef class ColdValues:
 cdef class Snapshot(EntryObserver):
     cdef readonly Keyspace keyspace
     cdef readonly SnapshotSink sink
+    # If set, it receives the entries that a write reaches before the walk, and they are whole unless they take megabytes.
+    cdef SnapshotSink early_sink
     cdef readonly bint done  # every entry was delivered, or it failed, or it was closed
     cdef readonly int64_t delivered  # entries handed to the sink
     cdef readonly int64_t early  # entries delivered early because a write reached them first
@@ -120,6 +122,6 @@ cdef class Snapshot(EntryObserver):
     cdef bint chooses(self, uint32_t slot) noexcept
     cdef bint pin(self, Database *database, int number) noexcept
     cdef int release(self) noexcept
-    cdef int hand_over(self, Database *database, int number, uint32_t slot, Entry *entry) except -1
-    cdef int deliver(self, int number, uint32_t slot, Entry *entry, bytes tag_meta) except -1
+    cdef int hand_over(self, SnapshotSink sink, Database *database, int number, uint32_t slot, Entry *entry) except -1
+    cdef int deliver(self, SnapshotSink sink, int number, uint32_t slot, Entry *entry, bytes tag_meta) except -1
     cdef int deliver_word(self, int pinned_at, uint32_t slot, Entry *entry) except -1

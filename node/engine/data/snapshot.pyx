@@ -529,6 +529,7 @@ cdef class Snapshot(EntryObserver):
         return 0
 
     cdef int entry_changes(self, Database *database, uint32_t slot, Entry *entry) except -1:
+        cdef SnapshotSink sink = self.sink if self.early_sink is None else self.early_sink
         cdef int index
         if not self.attached or not self.chooses(slot):
             return 0
@@ -536,7 +537,7 @@ cdef class Snapshot(EntryObserver):
             if self.pinned[index] == database:
                 self.early += 1
                 try:
-                    self.hand_over(database, self.pinned_number[index], slot, entry)
+                    self.hand_over(sink, database, self.pinned_number[index], slot, entry)
                 except BaseException as trouble:  # step() raises it later; the client's write continues
                     self.failure = trouble
                     self.close()
@@ -560,7 +561,7 @@ cdef class Snapshot(EntryObserver):
         return 0
 
     # Delivers an entry, or marks it when it is a large collection.
-    cdef int hand_over(self, Database *database, int number, uint32_t slot, Entry *entry) except -1:
+    cdef int hand_over(self, SnapshotSink sink, Database *database, int number, uint32_t slot, Entry *entry) except -1:
         cdef _Large large
         cdef Entry *copy
         cdef bytes tag_meta = tag_meta_text(self.keyspace, database, entry) if entry.flags & ENTRY_TAGGED else None
@@ -569,21 +570,21 @@ cdef class Snapshot(EntryObserver):
         if is_compressed(entry):
             copy = self.keyspace.compressor.plain_copy(entry)
             try:
-                return self.deliver(number, slot, copy, tag_meta)
+                return self.deliver(sink, number, slot, copy, tag_meta)
             finally:
                 self.keyspace.free_copy(copy)
-        if _is_large(entry):
+        if _is_large(entry) and (sink is self.sink or (<Object *> entry_object(entry)).used_bytes > LARGE_BYTES):
             large = _Large()
             if large.open(self.keyspace, number, slot, entry, self.sink):
                 large.tag_meta = tag_meta
                 self.larges.append(large)
                 return 0
-        return self.deliver(number, slot, entry, tag_meta)
+        return self.deliver(sink, number, slot, entry, tag_meta)
 
-    cdef int deliver(self, int number, uint32_t slot, Entry *entry, bytes tag_meta) except -1:
+    cdef int deliver(self, SnapshotSink sink, int number, uint32_t slot, Entry *entry, bytes tag_meta) except -1:
         if tag_meta is not None:
-            self.sink.tag_meta(span_of(PyBytes_AS_STRING(tag_meta), PyBytes_GET_SIZE(tag_meta)))
-        self.sink.entry(number, slot, entry)
+            sink.tag_meta(span_of(PyBytes_AS_STRING(tag_meta), PyBytes_GET_SIZE(tag_meta)))
+        sink.entry(number, slot, entry)
         self.delivered += 1
         return 0
 
@@ -594,7 +595,7 @@ cdef class Snapshot(EntryObserver):
         for other in self.keyspace.observers:
             if other is not self and entry.epoch < other.epoch and other.epoch < self.epoch:
                 other.entry_changes(database, slot, entry)
-        self.hand_over(database, self.pinned_number[pinned_at], slot, entry)
+        self.hand_over(self.sink, database, self.pinned_number[pinned_at], slot, entry)
         entry.epoch = self.epoch
         return 0
 

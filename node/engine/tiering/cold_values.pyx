@@ -74,7 +74,7 @@ cdef class ColdReader(ColdValues):
     cdef int _deliver(self, Snapshot snapshot, int database, uint32_t slot, const Entry *cold, bytes tag_meta, Span body) except -1:
         cdef Entry *twin = warm_twin(self._keyspace, cold, body)
         try:
-            return snapshot.deliver(database, slot, twin, tag_meta)
+            return snapshot.deliver(snapshot.sink, database, slot, twin, tag_meta)
         finally:
             free_entry(self._keyspace, twin)
 
