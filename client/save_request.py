@@ -20,7 +20,6 @@ async def save_now(address: Address) -> bool | None:
         reply = await call(address, "BGSAVE")
         if isinstance(reply, ErrorReply) and "in progress" not in reply.text:
             return None
-        await call(address, "BGSAVE", "HURRY")  # a node before 0.12 refuses that, and saves on
         return await _until_saved(address)
     except (NoAnswer, BadView):
         return None

@@ -177,6 +177,7 @@ class Node:
         self.replication.feeder.spool = self._spool
         self._refusals = WriteRefusals(self.engine)
         self.tiering = Tiering(config, self.pump, self.replication, self._file_keys)
+        self.replication.feeder.expects_stop = lambda: stops_with_cluster(Path(config.text("dir")))
         may_bind = is_permitted("sched_setaffinity")
         self.persistence = Persistence(
             self.engine,
@@ -650,7 +651,7 @@ class Node:
         role = None if self.cluster is None else self.cluster.shard_role
         departure = Departure(self.engine, self.replication, role, allow_more_time)
         with scope:
-            await departure.run(keeps_vote=stops_with_cluster(Path(self.config.text("dir"))))
+            await departure.run(keeps_vote=self.replication.feeder.expects_stop())
         return departure
 
     async def _beat(self) -> None:

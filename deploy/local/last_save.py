@@ -111,7 +111,7 @@ class LastSave:
         return bool(self._savers)
 
     async def save_primaries(self, *, only_replicated: bool) -> list[str]:
-        """Has the primaries write their changes now, if they will do so at their end. Returns the failures.
+        """Has the primaries write their snapshots now, if they will do so at their end. Returns the failures.
 
         Args:
             only_replicated: do nothing if no replica ends before them.
@@ -127,8 +127,7 @@ class LastSave:
             return troubles
         async with trio.open_nursery() as nursery:
             for process, view in self._due.items():
-                if view.number("rdb_changes_since_last_save") or not only_replicated:
-                    nursery.start_soon(save, process, view)
+                nursery.start_soon(save, process, view)
         return troubles
 
     def give_up(self, process: ProcessPlan) -> None:

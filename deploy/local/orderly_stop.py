@@ -3,7 +3,7 @@
     1. The routers end their clients.
     2. The primaries save. Whoever loses patience and kills the rest now loses nothing.
     3. The replicas end, so that none is left to start an election. They receive writes until then.
-    4. The primaries end. They save again, because clients at their own ports may have written.
+    4. The primaries end. They save again if clients at their own ports have written.
 
 A primary that cannot save calls the stop off (refused_stop.py): before step 1 if that can be foreseen, so
 that the clients keep their connections, and otherwise when it shows.

@@ -20,10 +20,7 @@ def save(session: Session, _args: list[bytes]) -> Reply:
 
 
 def save_beside(session: Session, args: list[bytes]) -> Reply:
-    """BGSAVE [SCHEDULE | CANCEL]: answers at once. Our tools add BGSAVE HURRY if they wait for it."""
-    if len(args) == 2 and args[1].lower() == b"hurry":
-        node_of(session).persistence.hurry_save()
-        return Status(b"OK")
+    """BGSAVE [SCHEDULE | CANCEL]: answers at once."""
     if len(args) == 2 and args[1].lower() == b"cancel":
         node_of(session).persistence.cancel_save()
         return Status(b"Background saving cancelled")

@@ -11,7 +11,6 @@ from typing import Final
 # Calls that change only the probe. Debian's redis-server.service forbids them all.
 _PROBES: Final = {
     "sched_setaffinity": "os.sched_setaffinity(0, os.sched_getaffinity(0))",
-    "setpriority": "os.nice(1)",
     "chown": "os.chown('/', -1, -1)",
 }
 _PROBE: Final = """

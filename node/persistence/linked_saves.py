@@ -1,7 +1,7 @@
 """Lets a drop-in's replica take its primary's snapshot file by a hard link, in place of a save of its own.
 
 Both are on one disk, where a second file would only double the work. The replica cannot just skip its saves,
-because its old file could be elected after a power cut. It saves itself if no file comes, and when it stops.
+because its old file could be elected after a power cut. It saves itself if no file comes.
 """
 
 from __future__ import annotations

@@ -62,10 +62,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.persistence")
 
 BUSY_RETRY_MS: Final = 100
-# Behind a proxy, fewer and longer steps cost a client less, because each also costs passes of the event loop.
-PROXIED_STEP_US: Final = 300
-PROXIED_STEP_SHARE: Final = 0.1
-AWAITED_PRESSURE: Final = 0.3  # steps then get about two thirds of the time
+# Data is at risk and memory is held until a file is complete, so it gets more time than other snapshots.
+STEP_US: Final = 300
+STEP_SHARE: Final = 0.7
 FLUSHALL_MS: Final = 1_000  # how long the reply to FLUSHALL waits for the new snapshot file
 OVERFLOW_NAME: Final = "snapshot.overflow"
 IN_PROGRESS: Final = "ERR Background save already in progress"
@@ -99,8 +98,8 @@ class _Save:
     hurry: bool  # no client is served any more, so the snapshot need not be paced
     wanted: bool = True
     snapshot: PacedSnapshot | None = None
-    is_awaited: bool = False  # by SAVE, a stop or a slot move
     was_outrun: bool = False
+    is_done: bool = False  # the file holds the present state already
     later: _Moment | None = None  # the save begins again with this one
     source: Path | None = None  # another node's file, which is linked if it still fits
 
@@ -175,6 +174,7 @@ class Persistence(DataFiles):
         self._saved_changes = 0
         self._discounted = 0  # of the changes since the last snapshot began
         self._saved_position: StreamPosition | None = None  # of the last snapshot that we have written
+        self._saved_description: dict[bytes, bytes] = {}
         self._tried_offset = -1  # for which `secure` has begun a snapshot
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
         self._outdatings = 0  # counts `save_anew`
@@ -305,7 +305,6 @@ class Persistence(DataFiles):
         if saved is not None and saved.id == self._replication.history.id and saved.offset >= offset:
             return True
         if self._save is not None:
-            self.hurry_save()
             return False
         if not self._status.good and self._tried_offset == offset:
             return True  # `stop-writes-on-bgsave-error` decides whether a primary takes slots then
@@ -385,7 +384,6 @@ class Persistence(DataFiles):
     def save(self, session: Session) -> Reply:
         """SAVE: replies when the file is complete. Other clients are served meanwhile."""
         save = self._begin()
-        save.is_awaited = True
 
         async def job() -> Reply:
             trouble = await self._write(save)
@@ -409,11 +407,6 @@ class Persistence(DataFiles):
             await self._write(save)
 
         self._jobs.start_own(job, urgent=True)
-
-    def hurry_save(self) -> None:
-        """Somebody waits for the running save, if there is one, so it may take more of the time."""
-        if self._save is not None:
-            self._save.is_awaited = True
 
     def save_this_moment(self) -> PacedSnapshot:
         """Like `save_beside`, but takes the snapshot at once. A running save begins again with it.
@@ -473,7 +466,6 @@ class Persistence(DataFiles):
                     files=self._files,
                     blocking=self._blocking,
                     pause=self._jobs.pause,
-                    pressure=lambda: AWAITED_PRESSURE,
                 )
         except OSError as error:
             return f"cannot write {path}: {error.strerror}"
@@ -624,7 +616,7 @@ class Persistence(DataFiles):
             while self._save is not None:
                 await self._jobs.pause(1)
         wanted = bool(self._rules) if self._save_at_end is None else self._save_at_end
-        saved = not wanted or not self._is_whole or not await self._write(self._begin(hurry=True))
+        saved = not wanted or not self._is_whole or not await self._write_last()
         # The next start loads the log and not the snapshot. A replica gets the rest from its primary.
         if saved and self._is_whole and self._save_at_end is not False and not self._replication.is_replica:
             saved = await self.log.catch_up(lambda: self._save_at_end is not False)
@@ -639,6 +631,39 @@ class Persistence(DataFiles):
         self._refused_to_end = True
         self.stay()
         return False
+
+    async def _write_last(self) -> str:
+        """Like `_write`. A launcher has its primaries save before it ends any node, and that file may do."""
+        save = self._begin(hurry=True)
+        if self._replication.feeder.expects_stop() and self.has_file:
+            try:
+                save.is_done = await self._keep_own_file()
+                save.source = None if save.is_done else await self._find_primarys_file()
+            except (LoadError, OSError, SnapshotError) as error:
+                log.info("cannot use an existing snapshot as the last one: %s", error)
+        return await self._write(save)
+
+    async def _keep_own_file(self) -> bool:
+        """Returns whether our file already holds the present state. Its time then tells the launcher so."""
+        position = self._replication.stream_position
+        if position is None or self._changes or self.is_save_due:
+            return False
+        with closing(await self._take_snapshot()) as snapshot:
+            if snapshot.description != self._saved_description:
+                return False
+        if await self.stored.position_of(self.path) != position:  # somebody has replaced it
+            return False
+
+        await self._blocking(self._files.touch, self.path)
+        return True
+
+    async def _find_primarys_file(self) -> Path | None:
+        """For a drop-in's replica: another node's file of the present state."""
+        if self._is_drop_in and self._replication.is_replica:
+            for path in await self._blocking(look_at_siblings, self.path):
+                if path.name == self.path.name and await self._linkable_position(path):
+                    return Path(path)
+        return None
 
     def _feeds_dump(self) -> bool:
         """Redis cannot read our log, so a drop-in's launcher makes its dump from our last snapshot."""
@@ -695,7 +720,7 @@ class Persistence(DataFiles):
         """Writes the snapshot file for `save`. Returns an error text, or '' on success."""
         status, path = self._status, self.path
         status.tried_ms = self._clock_ms()
-        trouble, written = "", None
+        trouble, written = "", "the data has not changed since it was saved" if save.is_done else None
         try:
             if not self.has_file:
                 raise SnapshotError("dbfilename is empty")
@@ -759,22 +784,20 @@ class Persistence(DataFiles):
                 raise
             except SnapshotOverrun as error:
                 log.warning("the save begins again: %s", error)
-                self._is_outrun = save.was_outrun = save.is_awaited = True
+                self._is_outrun = save.was_outrun = True
                 return None
 
         self._is_outrun = save.was_outrun  # a drop-in's router then asks for another moment
         self._saved_changes = moment.changes
         self._saved_position = moment.position
+        self._saved_description = snapshot.description
         if (outdatings, moment.due_ms) == (self._outdatings, self._save_due_ms):
             self._save_due_ms = None
         return f"saved {snapshot.entry_count} keys, {size_bytes} bytes,"
 
     def _pressure(self, save: _Save) -> float:
-        """See Throttle.rest_ms. Behind a proxy, only a routine save may take its time."""
-        if save.hurry or self._engine.changing_databases:  # that database's clients wait for the file
-            return 1.0
-        is_awaited = save.is_awaited or self.is_save_due or self._replication.ending
-        return AWAITED_PRESSURE if is_awaited and self._config.flag("router-hide-cluster") else 0.0
+        """See Throttle.rest_ms. While a database changes its kind, its clients wait for the file."""
+        return 1.0 if save.hurry or save.was_outrun or self._engine.changing_databases else 0.0
 
     def _moment_of(self, snapshot: PacedSnapshot) -> _Moment:
         self._discounted = 0
@@ -793,12 +816,8 @@ class Persistence(DataFiles):
             # Without a stream, a member's file would not say whose data it holds, and of which epoch.
             self._engine.effects.activate()
 
-        settings, position = self._replication.settings, self._replication.stream_position
-        # Writes and slot moves may wait for a log's first base.
-        is_routine = self.log.has_all or not self.log.on
-        is_gentle = is_routine and self._config.flag("router-hide-cluster")
-
-        limit_bytes, overflow = settings.window_bytes, None
+        position = self._replication.stream_position
+        limit_bytes, overflow = self._replication.settings.window_bytes, None
         if self._is_outrun or self.log.is_overrun:
             limit_bytes = max(limit_bytes, self._replication.window_bytes_max)
             overflow = OverflowFile(self._files, Path(self._config.text("dir"), OVERFLOW_NAME))
@@ -816,10 +835,8 @@ class Persistence(DataFiles):
             summed=self._config.flag("rdbchecksum"),
             graphs=True,
             overflow=overflow,
-            step_us=PROXIED_STEP_US if is_gentle else settings.step_us,
-            step_share=PROXIED_STEP_SHARE if is_gentle else settings.step_share,
-            # Through a proxy, even a client that sends back to back looks like a light load.
-            hurries_when_light=not is_gentle,
+            step_us=STEP_US,
+            step_share=STEP_SHARE,
             clock_ms=self._clock_ms,
             work_us=self._work_us,
         )
@@ -841,7 +858,7 @@ class Persistence(DataFiles):
         try:
             stamps = await self._blocking(look_at_siblings, self.path)
             for path in self._linked.note_look(stamps, self.path.name):
-                if await self._linkable_position(path) and self._save is None:
+                if await self._linkable_position(path) and self._save is None and not self._ending:
                     save = self._begin()
                     save.source = path
                     await self._write(save)
@@ -855,8 +872,11 @@ class Persistence(DataFiles):
         """That of this file, if it may replace ours. Raises LoadError."""
         own = await self.stored.position_of(self.path)
         theirs = await self.stored.position_of(path)
-        fits = self._is_whole and may_link(theirs, own, self._replication.stream_position)
-        return theirs if fits and self._leaves_saves_to_primary else None
+
+        now = self._replication.stream_position
+        fits = self._is_whole and may_link(theirs, own, now)
+        is_enough = theirs == now if self._ending else self._leaves_saves_to_primary
+        return theirs if fits and is_enough else None
 
     async def _link(self, save: _Save) -> str | None:
         """Like `_write_once`. Raises SaveCancelled if no link is possible: the rules decide then."""
@@ -873,7 +893,7 @@ class Persistence(DataFiles):
             log.info("cannot link %s: %s", source, error)
             position = None
 
-        if position is None and save.later is None:
+        if position is None and save.later is None and not save.hurry:
             raise SaveCancelled
         if position is None:
             return None

@@ -117,6 +117,7 @@ class Feeder:
         source: the state of each attached replica.
         full_sync_count, partial_sync_count, refused_partial_count: for INFO.
         may_have_successor: a PING could fork the stream, and cost us and our replicas a full sync.
+        expects_stop: returns True while the whole cluster is being stopped.
         no_lease: the reason to refuse Grapevine replicas (`send_away`); '' while they are served.
         may_be_deposed: returns True while a member must not copy our data, because a newer primary may exist.
         watch_acknowledgements: if set, every acknowledgement calls `wake`.
@@ -161,6 +162,7 @@ class Feeder:
         self._stream_database = stream_database
         self.no_lease = ""
         self.may_have_successor = False
+        self.expects_stop: Callable[[], bool] = lambda: False
         self._deferred: list[list[bytes]] | None = None  # what `append` got while the stream is sealed
         self.may_be_deposed: Callable[[], bool] = lambda: False
         self.watch_acknowledgements = False
@@ -399,9 +401,8 @@ class Feeder:
             text = f"the replica was silent for more than {settings.timeout_ms} ms (repl-timeout)"
             self._drop(session_id, ReplicaEvent.SILENT, text)
         self.check_ring()
-        is_due = self._pinged_ms is None or now_ms >= self._pinged_ms + settings.ping_period_ms
         pings = pings and not self.may_have_successor
-        if pings and is_due and any(True for _ in self.source.attached()):
+        if pings and any(True for _ in self.source.attached()) and self._is_ping_due(now_ms):
             self._pinged_ms = now_ms
             self.append([b"PING"])
             for replica in self.source.waiting() if self._round is not None else []:  # they may wait long
@@ -415,6 +416,14 @@ class Feeder:
         members = [each for each in self.source.attached() if each.epoch >= 0]
         due_ms += [self._check_cut(each, now_ms, pings=pings) for each in members]
         return min(due_ms)
+
+    def _is_ping_due(self, now_ms: int) -> bool:
+        """In a stop, a PING would outdate the snapshot just written. So it waits as long as it safely can."""
+        if self._pinged_ms is None:
+            return True
+        settings, silent_ms = self._settings(), now_ms - self._pinged_ms
+        may_wait = silent_ms < settings.timeout_ms * 3 // 4
+        return silent_ms >= settings.ping_period_ms and not (may_wait and self.expects_stop())
 
     def _check_cut(self, replica: Replica, now_ms: int, *, pings: bool) -> int:
         """Drops a silent cluster replica that our packets do not reach. Returns the next check's time."""

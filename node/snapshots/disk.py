@@ -178,6 +178,10 @@ class Files:
         finally:
             os.close(fd)
 
+    def touch(self, path: Path) -> None:
+        """Sets the time of the file's last change to now."""
+        os.utime(path)
+
     def remove(self, path: Path) -> None:
         """Deletes the file, if it exists."""
         path.unlink(missing_ok=True)

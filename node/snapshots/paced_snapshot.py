@@ -26,6 +26,7 @@ from node.snapshots.slot_marks import mark_facts
 from node.snapshots.throttle import Throttle
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
+PASSING_FACTS: Final = (b"ctime", b"used-mem")
 SLICE_BYTES: Final = 8 << 10  # the bytes encoded between two reads of the clock
 SLICED_US: Final = 200  # a step that is several times as long has slices that are as many times as large
 CATCH_UP_US: Final = 20_000  # the longest first step after a long request has held the steps up
@@ -102,7 +103,6 @@ class Paced:
             to change is encoded early, and adds to that buffer.
         step_us: the processor time of one step.
         step_share: the share of the time that steps may take while clients are busy; above 0, at most 1.
-        hurries_when_light: see Throttle.
         clock_ms, work_us: return the monotonic time and this thread's processor time.
     """
 
@@ -115,7 +115,6 @@ class Paced:
         limit_bytes: int,
         step_us: int,
         step_share: float,
-        hurries_when_light: bool = False,
         clock_ms: Callable[[], int],
         work_us: Callable[[], int],
     ) -> None:
@@ -125,7 +124,7 @@ class Paced:
         self._writer = writer
         self._clock_ms = clock_ms
         self._work_us = work_us
-        self._pace = Throttle(step_us, step_share, clock_ms(), self._commands(), hurries_when_light)
+        self._pace = Throttle(step_us, step_share, clock_ms(), self._commands())
         # A step uses at most half the limit. The rest is for entries that clients' writes encode early.
         self._most_bytes = max(SLICE_BYTES, min(STEP_BYTES_MAX, limit_bytes // 2))
         self._halted_ms, self._waits_for_disk = engine.halted_ms, False
@@ -240,7 +239,6 @@ class PacedSnapshot(Paced):
         overflow: OverflowFile | None = None,
         step_us: int,
         step_share: float,
-        hurries_when_light: bool = False,
         clock_ms: Callable[[], int],
         work_us: Callable[[], int],
     ) -> None:
@@ -258,6 +256,8 @@ class PacedSnapshot(Paced):
             **namespace_facts(engine),
             **snapshot_facts(engine),
         }
+        self.description = {name: text for name, text in every_fact.items() if name not in PASSING_FACTS}
+        """The auxiliary fields that two snapshots of the same state have in common."""
         writer = SnapshotWriter(
             engine.keyspace,
             every_fact,
@@ -282,7 +282,6 @@ class PacedSnapshot(Paced):
             limit_bytes=limit_bytes,
             step_us=step_us,
             step_share=step_share,
-            hurries_when_light=hurries_when_light,
             clock_ms=clock_ms,
             work_us=work_us,
         )

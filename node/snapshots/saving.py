@@ -20,8 +20,7 @@ from node.snapshots.paced_snapshot import PacedSnapshot
 PIECES_BYTES: Final = 128 << 10
 # The writes of one hand-off to the other thread. A hand-off costs as much processor time as encoding one
 # write, and on a busy machine both threads then wait for a processor.
-WRITES_AT_ONCE: Final = 4
-HURRIED_WRITES_AT_ONCE: Final = 16
+WRITES_AT_ONCE: Final = 16
 FINISH_PAUSE_MS: Final = 1
 HURRY_FILL: Final = 1 / 32  # of the buffer's limit; steps get all of the time from half of this on
 
@@ -62,8 +61,7 @@ async def write_snapshot(
         while more:
             pieces: list[bytes] = []
             began_bytes = snapshot.written_bytes
-            writes = HURRIED_WRITES_AT_ONCE if pressure() else WRITES_AT_ONCE
-            while more and snapshot.written_bytes - began_bytes < writes * PIECES_BYTES:
+            while more and snapshot.written_bytes - began_bytes < WRITES_AT_ONCE * PIECES_BYTES:
                 rest_ms = snapshot.rest_ms(max(pressure(), snapshot.fill / HURRY_FILL))
                 if rest_ms == 0:
                     more = snapshot.step(pieces.append)

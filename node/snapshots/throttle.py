@@ -15,10 +15,6 @@ is enough. Below that rate (monitoring, a light load), pauses would only leave t
 without pauses and last at least OPEN_STEP_US, because a pass of the event loop costs as much as a short step.
 While no command comes at all, as before a cluster opens to clients, they last IDLE_STEP_US.
 
-A snapshot file also hurries under a light load, because data is at risk and memory is held until it ends.
-Steps are then three times as long, and pause for 1 ms after each LIGHT_RUN_MS. The load is measured in
-the pauses only: steps slow down a client that waits for each reply, so its overall rate would look light too.
-
 Work can be urgent. During a full sync, client writes fill the backlog that the replica will continue from,
 and an overflow would waste the whole sync. So the share and the step grow with the pressure, which is the
 projected fill of the backlog at the end. From a pressure of 0.5, steps get all of the time and are eight
@@ -42,9 +38,6 @@ BURST_COMMANDS: Final = 4  # commands above that rate that make clients count as
 OPEN_STEP_US: Final = 300
 IDLE_MS: Final = 15
 IDLE_STEP_US: Final = 1_000
-LIGHT_COMMANDS: Final = 15  # per ms of pause; one client that sends back to back on loopback exceeds it
-LIGHT_RUN_MS: Final = 8
-PAUSE_DECAY: Final = 0.8  # the weight of a pause, compared with the next one
 
 
 @dataclass(slots=True)
@@ -57,23 +50,17 @@ class Throttle:
             0, at most 1.
         seen_ms: the start time. All times are on one monotonic clock.
         commands: the number of commands executed so far.
-        hurries_when_light: steps take most of the time while the load is light.
     """
 
     step_us: int
     share: float
     seen_ms: int
     commands: int
-    hurries_when_light: bool = False
     _credit_us: float = 0.0
     _busy_ms: int = 0  # when clients were busy last
     _heard_ms: int = 0  # when a command came last
     _excess: float = 0.0  # commands beyond the quiet rate: a leaky bucket
     _hurry: float = 0.0  # 0 to 1, derived from the pressure
-    _pausing: bool = False
-    _resumed_ms: int = 0  # when the last pause ended
-    _paused_ms: float = 0.0  # the recent pauses, and the commands in them
-    _paused_commands: float = 0.0
 
     def __post_init__(self) -> None:
         self._busy_ms = self.seen_ms
@@ -86,14 +73,9 @@ class Throttle:
         return self.seen_ms - self._busy_ms >= BUSY_MS
 
     @property
-    def _is_light(self) -> bool:
-        measured = self.hurries_when_light and self._paused_ms > 2
-        return measured and self._paused_commands < LIGHT_COMMANDS * self._paused_ms
-
-    @property
     def limit_us(self) -> float:
         """The processor time of a step. The slice that exceeds it is the step's last."""
-        factor = max(1 + (LONGEST - 1) * self._hurry, 3 * self._is_light)
+        factor = 1 + (LONGEST - 1) * self._hurry
         is_idle = self.seen_ms - self._heard_ms >= IDLE_MS
         return max(self.step_us * factor, OPEN_STEP_US * self.is_open, IDLE_STEP_US * is_idle)
 
@@ -113,16 +95,11 @@ class Throttle:
         if self._excess > BURST_COMMANDS:
             self._excess = BURST_COMMANDS
             self._busy_ms = now_ms
-        if self._pausing:
-            self._paused_ms = PAUSE_DECAY * self._paused_ms + now_ms - self.seen_ms
-            self._paused_commands = PAUSE_DECAY * self._paused_commands + arrived
-            self._resumed_ms = now_ms
+
         earned_us = (now_ms - self.seen_ms) * 1_000 * share
         self.seen_ms = now_ms
         self._credit_us = min(max(2.0 * self.step_us, 1_000 * share), self._credit_us + earned_us)
-        runs_on = self._is_light and now_ms - self._resumed_ms < LIGHT_RUN_MS
-        self._pausing = not (self._credit_us > 0 or self.is_open or runs_on)
-        if not self._pausing:
+        if self._credit_us > 0 or self.is_open:
             return 0
         return max(1, math.ceil(-self._credit_us / (1_000 * share)))
 

@@ -16,15 +16,12 @@ import traceback
 import warnings
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from typing import Final, NoReturn, TypeAlias
+from typing import NoReturn, TypeAlias
 
 import trio
 
 from client.errors import Failed
-from node.config.system_call_filter import is_permitted
 from node.memory.guests import become_guest
-
-NICENESS: Final = 10  # on a busy processor it still gets a tenth, so the work ends
 
 Work: TypeAlias = Callable[[], Awaitable[str]]
 
@@ -34,7 +31,6 @@ async def run_in_child(
     descriptors: Collection[int],
     *,
     failures: Sequence[type[Failed]] = (),
-    is_urgent: bool = False,
 ) -> str:
     """Returns what `work` returns. The child ends when this task is cancelled, or this process ends.
 
@@ -42,12 +38,10 @@ async def run_in_child(
         work: may block, and must not log or use threads. This process sees none of its changes in memory.
         descriptors: those that it uses. The child closes all others.
         failures: the subclasses of Failed that keep their type.
-        is_urgent: the child keeps our priority.
     Raises:
         Failed, OSError: `work` has raised it, or the child could not start or was killed.
     """
     kinds: list[type[Failed]] = [Failed, *failures]
-    keeps_priority = is_urgent or not await trio.to_thread.run_sync(is_permitted, "setpriority")
 
     ours, theirs = socket.socketpair()
     with ours:
@@ -55,7 +49,7 @@ async def run_in_child(
             warnings.simplefilter("ignore", DeprecationWarning)  # it takes no lock of our other threads
             if (pid := os.fork()) == 0:
                 ours.close()  # also makes sure that the child has a free descriptor
-                _live(work, theirs, descriptors, kinds, keeps_priority)
+                _live(work, theirs, descriptors, kinds)
         report = await _await_report(pid, trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
 
     match json.loads(report) if report.endswith(b"\n") else None:
@@ -89,7 +83,6 @@ def _live(
     parent: socket.socket,
     descriptors: Collection[int],
     kinds: Sequence[type[Failed]],
-    keeps_priority: bool,
 ) -> NoReturn:
     try:
         gc.freeze()  # the collector would copy the shared pages, and close descriptors that are reused
@@ -99,9 +92,6 @@ def _live(
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # the parent decides
             signal.signal(number, signal.SIG_IGN)
         become_guest()
-        if not keeps_priority:
-            with suppress(PermissionError):  # some sandboxes forbid even a lower priority
-                os.nice(NICENESS)
 
         # This thread is inside the parent's event loop, so it cannot run another.
         threading.Thread(target=_work, args=(work, parent, kinds)).start()

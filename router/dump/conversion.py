@@ -56,9 +56,7 @@ async def fill_dump(
         return describe_left_out(shards)
 
     descriptors = [file.descriptor, *sources.descriptors]
-    return await run_in_child(
-        work, descriptors, failures=(NotYet, Crowding, SlotsMoving), is_urgent=not do_nodes_run
-    )
+    return await run_in_child(work, descriptors, failures=(NotYet, Crowding, SlotsMoving))
 
 
 async def convert_node_files(

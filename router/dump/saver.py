@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from glob import escape, glob
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -121,8 +123,7 @@ class Saver:
     async def follow_nodes(self) -> None:
         """Runs until it is cancelled."""
         while True:
-            now_ms = boottime_ms()
-            await trio.sleep((next_beat_ms(now_ms, TICK_MS) - now_ms) / 1000)
+            await self._await_tick()
             try:
                 await self._make_room()
                 await trio.lowlevel.checkpoint()
@@ -132,6 +133,14 @@ class Saver:
             except (Failed, OSError) as error:
                 log.error("cannot tell whether the dump is current: %s", error)
                 await trio.sleep(RETRY_S_MAX)
+
+    async def _await_tick(self) -> None:
+        """Returns early if a node's save ends, so that the dump follows at once."""
+        now_ms = boottime_ms()
+        unfinished = glob(f"{escape(str(self.directory))}/node-*/*.new")
+        with trio.move_on_after((next_beat_ms(now_ms, TICK_MS) - now_ms) / 1000):
+            while all(map(os.path.exists, unfinished)):  # noqa: ASYNC110
+                await trio.sleep(WANTED_INTERVAL_S if unfinished else math.inf)
 
     async def _make_room(self) -> None:
         """Deletes the dump if it keeps a node from saving."""

@@ -99,24 +99,3 @@ def test_credit_is_never_saved_up(steps: list[tuple[int, int, int]]) -> None:
         pace.spent(125)
         taken += 1
     assert taken <= 2
-
-
-@pytest.mark.parametrize(
-    ("per_ms", "waits_for_replies", "least", "most"),
-    [(10, False, 0.6, 0.85), (30, False, 0.15, 0.21), (30, True, 0.15, 0.21)],
-)
-def test_a_snapshot_file_hurries_only_under_a_light_load(
-    per_ms: int, waits_for_replies: bool, least: float, most: float
-) -> None:
-    pace = Throttle(100, 0.2, 0, 0, hurries_when_light=True)
-    now_us = worked_us = steps = 0
-    while now_us < 2_000_000:
-        commands = (now_us - worked_us) * per_ms // 1_000 if waits_for_replies else now_us * per_ms // 1_000
-        if rest_ms := pace.rest_ms(now_us // 1_000, commands, 0.0):
-            now_us += rest_ms * 1_000
-            continue
-        step_us = int(pace.limit_us)
-        pace.spent(step_us)
-        now_us, worked_us, steps = now_us + step_us + 60, worked_us + step_us, steps + 1
-    assert least <= worked_us / now_us <= most
-    assert worked_us / steps <= 300

@@ -16,24 +16,7 @@ import trio
 
 from client.errors import Failed, NotYet, Occupied
 from node.memory.guests import is_guest
-from router.dump.child import NICENESS, run_in_child
-
-
-@pytest.mark.parametrize("is_urgent", [False, True])
-async def test_it_has_a_lower_priority_unless_it_is_urgent(is_urgent):
-    async def work():
-        return str(os.nice(0))
-
-    expected = min(19, os.nice(0) + NICENESS * (not is_urgent))
-    assert await run_in_child(work, [], **{"is_urgent": True} if is_urgent else {}) == str(expected)
-
-
-async def test_it_keeps_its_priority_where_a_filter_would_kill_it_for_the_change(monkeypatch):
-    async def work():
-        return str(os.nice(0))
-
-    monkeypatch.setattr("router.dump.child.is_permitted", lambda _: False)
-    assert await run_in_child(work, []) == str(os.nice(0))
+from router.dump.child import run_in_child
 
 
 async def test_it_leaves_signals_to_its_parent_and_is_the_kernels_first_victim():

@@ -4,7 +4,7 @@ import errno
 import os
 from contextlib import nullcontext
 from dataclasses import replace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,7 +16,7 @@ from node.replication.history import StreamPosition
 from node.snapshots.disk import Files, FreshFile
 from router.dump import record as record_module
 from router.dump import room
-from router.dump.conversion import SlotsMoving, Sources, fill_dump
+from router.dump.conversion import SlotsMoving
 from router.dump.history import DataHistory, read_history, write_history
 from router.dump.node_files import find_node_files
 from router.dump.record import cannot_write_dump, install, read_dump_record, stamp_of
@@ -325,13 +325,6 @@ async def test_a_dump_stops_for_a_node_that_is_saving_on_a_tight_disk(dumped, mo
     await dumped.write_dump()
     with pytest.raises(room.Crowding):
         room.check_crowding(dumped.directory, dumped.record, room.MARGIN_BYTES + 1)
-
-
-@pytest.mark.parametrize("options", [{}, {"do_nodes_run": False}])
-async def test_only_the_dump_of_a_stop_keeps_its_priority(dumped, monkeypatch, options):
-    monkeypatch.setattr("router.dump.conversion.run_in_child", run_in_child := AsyncMock())
-    await fill_dump(Mock(), Sources([], list), dumped.directory, dumped.record, **options)
-    assert run_in_child.call_args.kwargs["is_urgent"] == bool(options)
 
 
 async def test_the_room_counts_each_node_and_its_unfinished_file(dumped, monkeypatch):
