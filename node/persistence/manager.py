@@ -51,7 +51,7 @@ from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
 from node.snapshots.disk import Blocking, Files
-from node.snapshots.overflow_file import OverflowFile
+from node.snapshots.nameless_file import NamelessFile
 from node.snapshots.paced_snapshot import PacedSnapshot
 from node.snapshots.saving import SaveCancelled, write_snapshot
 from node.write_refusals import Reason, WriteRefusals
@@ -818,9 +818,10 @@ class Persistence(DataFiles):
 
         position = self._replication.stream_position
         limit_bytes, overflow = self._replication.settings.window_bytes, None
+        # Writes wait for an overflow file. A first attempt has none, so a disk that hangs holds no client.
         if self._is_outrun or self.log.is_overrun:
             limit_bytes = max(limit_bytes, self._replication.window_bytes_max)
-            overflow = OverflowFile(self._files, Path(self._config.text("dir"), OVERFLOW_NAME))
+            overflow = NamelessFile(self._files, Path(self._config.text("dir"), OVERFLOW_NAME))
 
         return PacedSnapshot(
             self._engine,

@@ -1,19 +1,15 @@
-"""The file in which a replica receives a snapshot, before it gives up its old data.
-
-The file loses its name at once, so its room returns however the process ends.
-"""
+"""The file in which a replica receives a snapshot, before it gives up its old data."""
 
 from __future__ import annotations
 
 import errno
-import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from node.snapshots.disk import SYNC_BYTES, Blocking, Files
-
-log = logging.getLogger("grapevine.replication")
+from node.snapshots.disk import Blocking, Files
+from node.snapshots.nameless_file import NamelessFile
 
 BUFFER_BYTES: Final = 1 << 20  # so much may wait for the disk, while as much is being written
 PIECE_BYTES: Final = 64 << 10  # decoded in one step, like a read from the socket
@@ -36,11 +32,10 @@ class SyncFile:
         self.path = path
         self.pause = pause
         self.is_complete = False
-        self._files = files
+        self._file = NamelessFile(files, path)
         self._blocking = blocking
-        self._writer = self._reader = -1
         self._waiting: list[bytes] = []
-        self._waiting_bytes = self._unsynced_bytes = 0
+        self._waiting_bytes = 0
 
     @property
     def takes_more(self) -> bool:
@@ -55,7 +50,9 @@ class SyncFile:
 
     async def create(self, *, may_use_memory: bool) -> None:
         """`may_use_memory`: a file system that keeps its files in RAM will do."""
-        await self._blocking(self._create, may_use_memory)
+        await self._blocking(self._file.create)
+        if not may_use_memory and await self._blocking(self._file.is_in_memory):
+            raise OSError(errno.ENOMEM, "its file system is in memory, which has no room for it")
 
     async def write_some(self) -> bool:
         """Writes what is queued. Returns True once the whole snapshot is on the disk."""
@@ -68,41 +65,14 @@ class SyncFile:
         self._waiting = []
         self._waiting_bytes = 0
 
-        await self._blocking(self._write, pieces, is_last)
+        # Some disks report a failure only at a flush, which must come while we still have the old data.
+        await self._blocking(partial(self._file.write, pieces, flushes=is_last))
         return is_last
 
     async def read_some(self) -> list[bytes]:
         """The next pieces; none at the end of the file."""
-        data: bytes = await self._blocking(self._files.read, self._reader, BUFFER_BYTES)
+        data: bytes = await self._blocking(self._file.read, BUFFER_BYTES)
         return [data[at : at + PIECE_BYTES] for at in range(0, len(data), PIECE_BYTES)]
 
     async def close(self) -> None:
-        """Deletes the file, which takes long if it is large."""
-        for descriptor in (self._writer, self._reader):
-            try:
-                if descriptor >= 0:
-                    await self._blocking(self._files.close, descriptor)
-            except OSError as error:
-                log.warning("cannot close %s: %s", self.path, error)
-
-    # -- in another thread
-
-    def _create(self, may_use_memory: bool) -> None:
-        try:
-            self._writer = self._files.create(self.path)
-            self._reader = self._files.open(self.path)
-        finally:
-            self._files.remove(self.path)
-
-        if not may_use_memory and self._files.is_in_memory(self._writer):
-            raise OSError(errno.ENOMEM, "its file system is in memory, which has no room for it")
-
-    def _write(self, pieces: list[bytes], is_last: bool) -> None:
-        self._files.write(self._writer, pieces)
-        self._unsynced_bytes += sum(map(len, pieces))
-
-        # A container's limit counts the page cache, of which the kernel can drop only what is flushed. And
-        # some disks report a failure only at a flush, which must come while we still have the old data.
-        if is_last or self._unsynced_bytes >= SYNC_BYTES:
-            self._files.sync(self._writer)
-            self._unsynced_bytes = 0
+        await self._blocking(self._file.close)

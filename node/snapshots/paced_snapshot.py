@@ -20,7 +20,7 @@ from node.engine.requests.engine import Engine
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import flush_libraries, library_codes, load_library
 from node.namespaces.manager import namespace_facts
-from node.snapshots.overflow_file import OverflowFile
+from node.snapshots.nameless_file import NamelessFile
 from node.snapshots.saved_indexes import CATALOG_FIELD, GRAPH_FIELD, catalog_fields, indexes_of
 from node.snapshots.slot_marks import mark_facts
 from node.snapshots.throttle import Throttle
@@ -236,7 +236,7 @@ class PacedSnapshot(Paced):
         summed: bool = True,
         databases: Sequence[int] | None = None,
         graphs: bool = False,
-        overflow: OverflowFile | None = None,
+        overflow: NamelessFile | None = None,
         step_us: int,
         step_share: float,
         clock_ms: Callable[[], int],

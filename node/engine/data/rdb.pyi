@@ -7,7 +7,7 @@ from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb_values import SnapshotError as SnapshotError
 from node.engine.data.rdb_values import UnsupportedData as UnsupportedData
 from node.engine.data.translation import Translation
-from node.snapshots.overflow_file import OverflowFile
+from node.snapshots.nameless_file import NamelessFile
 
 VERSION_ANY: int
 VERSION_OLDEST: int
@@ -112,7 +112,7 @@ class SnapshotWriter:
         packed: bool = False,
         summed: bool = True,
         databases: Iterable[int] | None = None,
-        overflow: OverflowFile | None = None,
+        overflow: NamelessFile | None = None,
     ) -> None:
         """
         Args:
@@ -120,8 +120,8 @@ class SnapshotWriter:
             functions: the code of each library.
             limit_bytes: the limit on encoded bytes that wait to be taken. Clients' writes add entries
                 between steps. Above the limit the snapshot fails, and the next `step` raises.
-            overflow: takes the entries that writes reach first. The changed elements of a collection of
-                megabytes still wait in memory.
+            overflow: takes the entries that writes reach first, and those writes wait for it. They are
+                appended at the end. The changed elements of a collection of megabytes stay in memory.
             packed: compress long strings if that makes them shorter. This takes more time.
             databases: the databases to write; None: all.
             summed: end with a checksum. Otherwise it ends with 0, which readers do not verify.

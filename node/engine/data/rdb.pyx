@@ -922,7 +922,7 @@ cdef class _OverflowSink(_EncodingSink):
 
     cdef int flush(self) except -1:
         if self.out.used_bytes > 0:
-            self.file.write(PyBytes_FromStringAndSize(<const char *> self.out.data, self.out.used_bytes))
+            self.file.write([PyBytes_FromStringAndSize(<const char *> self.out.data, self.out.used_bytes)])
             self.out.used_bytes = 0
         return 0
 
@@ -1035,7 +1035,7 @@ cdef class SnapshotWriter:
     def _read_overflow(self):
         """Appends the next piece of the overflow. Returns False at its end."""
         self._overflow.flush()
-        cdef bytes piece = self._overflow.file.read()
+        cdef bytes piece = self._overflow.file.read(OVERFLOW_PIECE_BYTES)
         buf_append(&self._sink.out, PyBytes_AS_STRING(piece), PyBytes_GET_SIZE(piece))
         return len(piece) > 0
 
