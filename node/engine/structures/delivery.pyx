@@ -33,6 +33,11 @@ from node.engine.memory.resident import may_hold
 
 cdef size_t REVIEW_STEP_BYTES = 1 << 20  # copies that have grown by this much ask whether they still fit
 
+# Of all deliveries together, because one request can change thousands of collections.
+cdef size_t _room_bytes = 0  # that they hold for copies
+cdef size_t _unreviewed_bytes = 0
+cdef bint _has_room = True  # at the last review
+
 
 cdef bint delivery_begin(Delivery *delivery, Object *value, size_t early_limit_bytes) noexcept nogil:
     cdef uint8_t free_bits = <uint8_t> ~(value.reading | value.spoiled)
@@ -54,11 +59,13 @@ cdef bint delivery_begin(Delivery *delivery, Object *value, size_t early_limit_b
 
 
 cdef void _leave(Delivery *delivery, Object *value) noexcept nogil:
+    global _room_bytes
     cdef Delivery **link = &value.deliveries
     while link[0] != delivery:
         link = &link[0].next
     link[0] = delivery.next
     value.reading &= <uint8_t> ~delivery.bit
+    _room_bytes -= delivery.early_room
     free(delivery.early)
     delivery.early = NULL
     delivery.early_bytes = 0
@@ -80,21 +87,29 @@ cdef void delivery_abandon(Delivery *delivery, Object *value) noexcept nogil:
     value.spoiled |= delivery.bit
 
 
-# The limit was set when the snapshot began, and one request can take the memory that was free then.
-cdef bint _may_grow(size_t held_bytes, size_t coming_bytes) noexcept with gil:
+cdef bint _review(size_t coming_bytes) noexcept with gil:
     try:
-        return may_hold(held_bytes, coming_bytes)
+        return may_hold(_room_bytes + coming_bytes, coming_bytes)
     except MemoryError:
         return False
 
 
+# The limit was set when the snapshot began, and one request can take the memory that was free then.
+cdef bint _may_copy(size_t size_bytes) noexcept nogil:
+    global _unreviewed_bytes, _has_room
+    _unreviewed_bytes += size_bytes
+    if _unreviewed_bytes >= REVIEW_STEP_BYTES or not _has_room:
+        _unreviewed_bytes = 0
+        _has_room = _review(size_bytes)
+    return _has_room
+
+
 cdef bint _keep(Delivery *delivery, const Entry *element) noexcept nogil:
+    global _room_bytes
     cdef size_t need = (entry_bytes(element) + 7) & ~(<size_t> 7)
     cdef size_t room
     cdef uint8_t *grown
-    if delivery.early_bytes + need > delivery.early_limit_bytes:
-        return False
-    if delivery.early_bytes % REVIEW_STEP_BYTES + need >= REVIEW_STEP_BYTES and not _may_grow(delivery.early_bytes + need, need):
+    if delivery.early_bytes + need > delivery.early_limit_bytes or not _may_copy(need):
         return False
 
     if delivery.early_room - delivery.early_bytes < need:
@@ -105,6 +120,7 @@ cdef bint _keep(Delivery *delivery, const Entry *element) noexcept nogil:
         if grown == NULL:
             return False
         delivery.early = grown
+        _room_bytes += room - delivery.early_room
         delivery.early_room = room
     memcpy(delivery.early + delivery.early_bytes, element, entry_bytes(element))
     delivery.early_bytes += need

@@ -16,7 +16,7 @@ ROOM = Path(node.engine.__file__).parent
 TELL_THEMSELVES = {
     "node.engine.memory.checkpoints.checkpoint_now_quietly",
     "node.engine.namespaces.namespaces.Namespaces._owe",
-    "node.engine.structures.delivery._may_grow",
+    "node.engine.structures.delivery._review",
     "node.engine.structures.groups.group_copy",
     "node.engine.structures.stream_idempotency.idempotency_copy",
     "node.engine.structures.zset._append_copied",

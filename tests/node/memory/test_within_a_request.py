@@ -67,3 +67,15 @@ def test_a_snapshot_without_room_stops_keeping_the_fields_of_a_large_hash(engine
         assert waiting_bytes(writer) < 2 * MB
         with pytest.raises(SnapshotOverrun):
             writer.step(64 * MB)
+
+
+def test_the_fields_of_many_hashes_count_together(engine):
+    session, fields = Session(engine), [b"%d" % number for number in range(600)]
+    for key in range(40):
+        session.feed(b"".join(encode_command("HSET", key, field, bytes(300)) for field in fields))
+
+    with SnapshotWriter(engine.keyspace, {}, limit_bytes=64 * MB) as writer:
+        session.feed(b"".join(encode_command("HDEL", key, *fields[1:]) for key in range(40)))
+        assert waiting_bytes(writer) < 3 * MB  # of 7: the room, and what comes between two reviews
+        with pytest.raises(SnapshotOverrun):
+            writer.step(64 * MB)
