@@ -17,7 +17,7 @@ from bench.harness.cgroups import kill_count
 from node.memory.cgroup import CgroupLimit
 from tests.cluster.full_container.data import MB, SHAPES, draw_data
 from tests.cluster.full_container.events import EVENTS, OUTAGES, RARE_SAVES, is_writing
-from tests.cluster.full_container.loads import CROWDS, JOBS, OVERWRITES, overwrite, pipeline
+from tests.cluster.full_container.loads import CROWDS, JOBS, REPEATED, overwrite, pipeline
 from tests.cluster.full_container.servers import PATIENCE_S, connect
 from tests.support.container import real_container
 from tests.support.waiting import wait_until
@@ -25,7 +25,7 @@ from tests.support.waiting import wait_until
 CONTAINER_MB = 512
 FILL_MB = 100
 ROUNDS = 3
-PASSES_MAX = 8  # of an overwrite, while the event lasts
+REPEATING_S = 10  # a job is repeated while the event lasts, but no longer than this
 KEPT_MB_MAX = 50  # after a mass delete, above the empty server
 
 
@@ -151,24 +151,27 @@ class Run:
         wait_until(lambda: not is_writing(self), "earlier saves end", within_s=PATIENCE_S)
 
     def _do_job(self, name, lasts):
-        for _ in range(PASSES_MAX if name in OVERWRITES else 1):
+        end_s = time.monotonic() + REPEATING_S
+        JOBS[name](self)
+        while name in REPEATED and lasts() and time.monotonic() < end_s:
             JOBS[name](self)
-            if not lasts():
-                break
 
     def _is_empty(self):
         return not any(any(keys.versions) for keys in self.data)
 
-    def _check_data(self):
+    def check_keys(self):
         for keys in self.data:
             keys.check(self.client, self.case.evicts)
+
+    def _check_data(self):
+        self.check_keys()
         self.server.wait_for_replica()
         if self._is_empty():
             wait_until(
                 lambda: self.used_mb() <= self.empty_mb + KEPT_MB_MAX,
                 "memory returns after a mass delete",
                 within_s=45,
-                describe=lambda: f"{self.used_mb()} MB, and {self.empty_mb} MB at the start",
+                describe=lambda: f"{self.empty_mb} MB at the start, and now {self.server.memory_mb()}",
             )
 
 

@@ -10,6 +10,7 @@ from itertools import islice
 MB = 1 << 20
 OVERHEAD_BYTES = 60  # of an element, roughly
 PAGE = 500
+TTL_S = 9999
 # The words that add an element, without the key. `#` stands for its number, and `$` for its value.
 WRITES = {
     "string": "SET $",
@@ -58,6 +59,9 @@ class Keys:
         """A step: a command's words, and what it changes in the model."""
         return [command, self.name(key)], (self, self.elements(key), 0)
 
+    def renewal(self, key):
+        return [b"EXPIRE", self.name(key), b"%d" % TTL_S], (self, (), 0)
+
     def writes(self, version, expires):
         """The steps that write every element."""
         command, *rest = self.words
@@ -69,7 +73,7 @@ class Keys:
                 filled = {b"#": b"%d" % (element + 1), b"$": self.value(element, version)}
                 yield [command, name, *map(filled.get, rest, rest)], (self, (element,), version)
                 if expires and element % self.members == 0:
-                    yield [b"EXPIRE", name, b"9999"], (self, (), 0)
+                    yield self.renewal(key)
 
     def note(self, elements, version):
         for element in elements:

@@ -10,7 +10,7 @@ from itertools import chain
 from redis import OutOfMemoryError, ResponseError
 from redis.exceptions import ExecAbortError
 
-from tests.cluster.full_container.data import MB
+from tests.cluster.full_container.data import MB, TTL_S
 from tests.cluster.full_container.servers import PATIENCE_S
 from tests.support.protocol import request
 from tests.support.waiting import wait_until
@@ -31,7 +31,9 @@ for key = 0, count - 1 do
     if expires == '1' then redis.call('EXPIRE', name, 9999) end
 end
 """
-BY_PATTERN = "for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end"
+BY_PATTERN = """
+for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call(ARGV[2], key, unpack(ARGV, 3)) end
+"""
 PUBLISH = "for _ = 1, ARGV[1] do redis.call('PUBLISH', 'news', ARGV[2]) end"
 
 
@@ -83,8 +85,17 @@ def completes(run, *words):
         if not isinstance(error, OutOfMemoryError) and "not enough memory for the script" not in str(error):
             raise
         run.refusals[f"{words[0]} ({str(error)[:60]})"] += 1
+        _check_unchanged(run, error)
         return False
     return True
+
+
+def _check_unchanged(run, refusal):
+    """At once, because the next job could hide it."""
+    try:
+        run.check_keys()
+    except AssertionError as difference:
+        raise AssertionError(f"refused with '{refusal}', but {difference}") from None
 
 
 def overwrite(send, run):
@@ -102,6 +113,15 @@ def overwrite_by_script(run):
             keys.note_all(version)
 
 
+def renew(send, run):
+    """Short requests that change every key, faster than a save can copy them."""
+    send(run, (keys.renewal(key) for keys in run.data for key in range(keys.count)))
+
+
+def renew_by_script(run):
+    completes(run, "EVAL", BY_PATTERN, 0, "*", "EXPIRE", TTL_S)
+
+
 def delete(send, run):
     command = run.chance.choice((b"DEL", b"UNLINK"))
     send(run, (keys.deletion(key, command) for keys in run.data for key in range(keys.count)))
@@ -115,7 +135,7 @@ def delete_by_command(run):
 
 def delete_by_script(run):
     for keys in run.data:
-        if completes(run, "EVAL", BY_PATTERN, 0, keys.prefix + b"*"):
+        if completes(run, "EVAL", BY_PATTERN, 0, keys.prefix + b"*", "DEL"):
             keys.note_all(0)
 
 
@@ -176,12 +196,15 @@ def deaf_readers(run):
         yield
 
 
-OVERWRITES = {
+REPEATED = {
     "overwrite-by-pipeline": partial(overwrite, pipeline),
     "overwrite-by-transaction": partial(overwrite, transaction),
     "overwrite-by-script": overwrite_by_script,
+    "renew-by-pipeline": partial(renew, pipeline),
+    "renew-by-transaction": partial(renew, transaction),
+    "renew-by-script": renew_by_script,
 }
-JOBS = OVERWRITES | {
+JOBS = REPEATED | {
     "delete-by-pipeline": partial(delete, pipeline),
     "delete-by-transaction": partial(delete, transaction),
     "delete-by-command": delete_by_command,

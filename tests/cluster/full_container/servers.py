@@ -4,6 +4,7 @@ import re
 import signal
 import subprocess
 from contextlib import contextmanager
+from pathlib import Path
 
 from redis import Redis
 from redis.backoff import NoBackoff
@@ -16,6 +17,7 @@ from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.local import kill_leftovers
+from tests.support.container import anonymous_bytes
 from tests.support.oracle import RedisServer
 from tests.support.peers import program
 from tests.support.processes import has_loaded
@@ -40,6 +42,14 @@ class Server:
         self.group, self.directory, self.conf = group, directory, directory / "redis.conf"
         self.port, *self.node_ports = free_ports(8)[:3]
         self.conf.write_text("\n".join([f"port {self.port}", "bind 127.0.0.1", f"dir {directory}", *lines]))
+
+    def memory_mb(self):
+        """By process."""
+        pids = (self.group / "cgroup.procs").read_text().split()
+        return {
+            f"{pid} {Path('/proc', pid, 'comm').read_text().strip()}": anonymous_bytes(pid) >> 20
+            for pid in pids
+        }
 
     def last_words(self):
         lines = [
