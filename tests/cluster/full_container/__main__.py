@@ -48,6 +48,7 @@ def parse_options():
     parser.add_argument("--shape", choices=SHAPES, help="in place of the seed's choice, as the next two")
     parser.add_argument("--evicts", action=argparse.BooleanOptionalAction)
     parser.add_argument("--rounds", nargs="+", metavar="EVENT+LOAD")
+    parser.add_argument("--without", nargs="+", default=(), choices=JOBS | CROWDS, metavar="LOAD")
     parser.add_argument("--only", choices=SERVERS)
     parser.add_argument("--fullest", action="store_true", help="find the largest --fill-mb that passes")
     options = parser.parse_args()
@@ -62,7 +63,7 @@ def main():
     chosen = {name: vars(options)[name] for name in ("shape", "evicts", "rounds")}
     chosen = {name: value for name, value in chosen.items() if value is not None}
     seeds = range(options.seed, options.seed + options.seeds)
-    cases = [replace(draw_case(seed, options.fill_mb), **chosen) for seed in seeds]
+    cases = [replace(draw_case(seed, options.fill_mb), **chosen).without(options.without) for seed in seeds]
     kinds = [SERVERS[options.only]] if options.only else SERVERS.values()
     if options.fullest:
         found = {

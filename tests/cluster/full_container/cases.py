@@ -7,7 +7,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
@@ -45,6 +45,10 @@ class Case:
         cache = "--evicts" if self.evicts else "--no-evicts"
         words = f"--seed {self.seed} --fill-mb {self.fill_mb} --shape {self.shape} {cache}"
         return f"python -m tests.cluster.full_container {words} --rounds {' '.join(self.rounds)}"
+
+    def without(self, loads):
+        rounds = ("+".join(name for name in line.split("+") if name not in loads) for line in self.rounds)
+        return replace(self, rounds=tuple(rounds))
 
     def settings(self):
         lines = [f"save {RARE_SAVES}", "auto-aof-rewrite-percentage 0"]
