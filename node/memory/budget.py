@@ -305,36 +305,34 @@ class Budget:
             growth_step=min(max(room // 8 // self.node_count, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
         )
 
-    def heap_room_bytes(self, usage: Usage, copied_bytes: int = 0) -> int:
-        """How much the heap may grow before writes are refused.
-
-        Args:
-            copied_bytes: what a running script has added to `usage.outside`. It counts against the least room
-                for data, or a script that overwrites one key would never be stopped.
-        """
+    def heap_room_bytes(self, usage: Usage) -> int:
+        """How much the heap may grow before writes are refused."""
         room = (self._brink_bytes - usage.total) // (1 + self.local_replica_count)
-        return max(room, self.data_bytes_min - usage.data - usage.fragmentation - copied_bytes)
+        return max(room, self.data_bytes_min - usage.data - usage.fragmentation)
 
     def script_bytes(self, usage: Usage) -> int:
         """The limit of all of Lua."""
         return max(self.share_bytes // 2, usage.scripts + max(0, self._mark_bytes - usage.total))
 
-    def after_script(self, usage: Usage, stored_bytes: int, stream_bytes: int, given_bytes: int = 0) -> Usage:
+    def after_script(self, usage: Usage, stored_bytes: int, given_bytes: int) -> Usage:
         """The usage once the local replicas have applied a script's writes.
 
         Args:
-            stored_bytes, stream_bytes: what it has added to the heap and to the stream.
-            given_bytes: the arguments of its next command, which each local copy may add to its backlog.
+            stored_bytes: what it has added to the heap.
+            given_bytes: the arguments of its next command, which the backlog will hold.
         """
-        # A replica holds an open transaction twice: as the bytes that arrived, and in its own backlog.
-        # That can be more than our backlog holds, because a long script's effects are sent in its halts.
-        copied_bytes = self.local_replica_count * (stored_bytes + 2 * stream_bytes)
-        coming_bytes = (1 + self.local_replica_count) * given_bytes
-        return usage._replace(outside=usage.outside + copied_bytes + coming_bytes)
+        return usage._replace(outside=usage.outside + self.local_replica_count * stored_bytes + given_bytes)
 
-    def backlog_bytes_max(self, usage: Usage) -> int:
-        """How far the backlog may grow during a script."""
-        return max(self.share_bytes // 4, usage.replication + self._brink_bytes - usage.total)
+    def keeps_stream(self, usage: Usage, stream_bytes: int) -> bool:
+        """Whether a script's effects may still go to its readers. If not, they start anew and it can finish.
+
+        Args:
+            usage: from `after_script`.
+            stream_bytes: what it has added to the stream. A local replica holds that until the script ends,
+                and must give it up before the script needs the room.
+        """
+        copied_bytes = 2 * self.local_replica_count * stream_bytes
+        return self.may_hold(usage.total, stream_bytes, copied_bytes + self.share_bytes // 4)
 
     def may_hold(self, total_bytes: int, held_bytes: int, coming_bytes: int) -> bool:
         """Whether a buffer that can be given up may stay. A small one is not what fills the memory.

@@ -431,21 +431,25 @@ class MemoryKeeper:
             QUERIES.limit_bytes = self.budget.query_bytes(self._measure())
             self._engine.event_counts["memory_limit_queries_refused"] += wanted_bytes > QUERIES.limit_bytes
 
-    def review_script(self, stored_bytes: int, stream_bytes: int, given_bytes: int) -> None:
-        """Recomputes the limits of a running script. No step may free memory in the middle of it."""
+    def review_script(self, stored_bytes: int, stream_bytes: int, given_bytes: int) -> bool:
+        """Recomputes the limits of a running script. Returns False if its effects so far were given up."""
         if (budget := self.budget) is None or self._replication is None:
-            return
+            return True
 
         self._count_local_replicas(budget)  # one may have attached since the last check
-        measured = self._measure()
-        usage = budget.after_script(measured, stored_bytes, stream_bytes, given_bytes)
-        copied_bytes = budget.after_script(measured, stored_bytes, stream_bytes).outside - measured.outside
-
         evictor, effects = self._engine.evictor, self._engine.effects
-        evictor.set_ceiling(evictor.ceiling_bytes, budget.heap_room_bytes(usage, copied_bytes))
+        usage = budget.after_script(self._measure(), stored_bytes, given_bytes)
+        keeps_stream = budget.keeps_stream(usage, stream_bytes)
+        if not keeps_stream:
+            self._warn("replicas", "memory-limit leaves no room for a script's effects: replicas sync anew")
+            effects.reset(effects.offset + 1)
+            effects.resize(self._replication.settings.backlog_bytes)
+            self._trim_malloc(hurry=True)
+            usage = budget.after_script(self._measure(), stored_bytes, given_bytes)
+
+        evictor.set_ceiling(evictor.ceiling_bytes, budget.heap_room_bytes(usage))
         self._limit_scripts(budget.script_bytes(usage))
-        # Deletions and messages are never refused, so a reader that lags must give way instead.
-        effects.limit_growth(min(self._replication.settings.window_bytes, budget.backlog_bytes_max(measured)))
+        return keeps_stream
 
     def may_hold(self, held_bytes: int, coming_bytes: int) -> bool:
         """See Budget.may_hold."""
@@ -492,7 +496,6 @@ class MemoryKeeper:
         evictor = self._engine.evictor
         evictor.set_ceiling(limits.data, limits.heap_room)
         self._replication.limit_memory(limits.window, second_copy=limits.second_copy)
-        self._engine.effects.limit_growth(self._replication.settings.window_bytes)  # after a script
         if limits.data == evictor.limit_bytes <= usage.data:
             if self._replication.is_replica:
                 effect = "a replica can neither evict nor refuse, so give it as much memory as its primary"

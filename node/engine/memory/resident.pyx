@@ -28,9 +28,8 @@ def review_with(reviewer):
 
 
 def review_script(int64_t stored_bytes, int64_t stream_bytes, int64_t given_bytes):
-    """Has the limits computed again for a running script. The arguments are those of `Budget.after_script`."""
-    if keeper is not None:
-        keeper.review_script(stored_bytes, stream_bytes, given_bytes)
+    """Has the limits computed again for a running script. Returns False if its effects so far were given up."""
+    return keeper is None or keeper.review_script(stored_bytes, stream_bytes, given_bytes)
 
 
 def may_hold(int64_t held_bytes, int64_t coming_bytes):

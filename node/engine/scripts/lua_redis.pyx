@@ -388,8 +388,9 @@ cdef inline int64_t _offset(Frame frame) noexcept:
 
 
 cdef int _review(int64_t given_bytes) except -1:
+    if not review_script(max(written.stored_bytes, 0), written.stream_bytes, given_bytes):
+        written.stream_bytes = 0
     written.reviewed_bytes = written.stored_bytes + written.stream_bytes
-    review_script(max(written.stored_bytes, 0), written.stream_bytes, given_bytes)
     return 0
 
 

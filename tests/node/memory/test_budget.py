@@ -68,19 +68,20 @@ def test_a_write_leaves_room_for_its_copies_in_the_same_container():
     budget = Budget(LIMIT, has_maxmemory=True, node_count=2)
     usage = Usage(keys=100 * MB, replication=64 * MB)
     whole_bytes = budget.heap_room_bytes(usage)
-    assert budget.after_script(usage, 10 * MB, 4 * MB) == usage
+    assert budget.after_script(usage, 10 * MB, 0) == usage
 
     budget.local_replica_count = 1
     assert budget.heap_room_bytes(usage) == whole_bytes // 2
-    assert budget.after_script(usage, 10 * MB, 4 * MB).outside == 18 * MB
-    assert budget.after_script(usage, 0, 0, 5 * MB).outside == 10 * MB
+    assert budget.after_script(usage, 10 * MB, 4 * MB).outside == 14 * MB
 
 
-def test_a_script_that_overwrites_one_key_runs_out_of_room():
+def test_the_effects_of_a_script_give_way_before_it_runs_out_of_room():
     budget = Budget(LIMIT, has_maxmemory=True, node_count=2)
     budget.local_replica_count = 1
-    usage = budget.after_script(Usage(keys=MB, replication=MB), 0, LIMIT // 2)
-    assert budget.heap_room_bytes(usage, usage.outside) < 0
+    usage = Usage(keys=LIMIT // 2)
+    assert budget.keeps_stream(usage, LIMIT // 8)
+    assert not budget.keeps_stream(usage, LIMIT // 4)
+    assert budget.keeps_stream(Usage(keys=LIMIT), SHARE // 4)
 
 
 def test_queries_give_way_before_keys():
