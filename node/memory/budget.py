@@ -18,7 +18,7 @@ are given up at the brink. A large transaction asks before it begins.
 
 The shares let a full node serve clients and feed replicas: an account below its share may grow at the cost of
 keys. The reserve absorbs the growth between two checks. At the brink, writes are refused, CLIENT NO-EVICT is
-ignored, and a full sync that is being loaded is abandoned.
+ignored, and a full sync that is being loaded is abandoned. A crowd's new clients are refused just before it.
 
 The nodes of a local cluster see the same free memory of their container, so each takes only its part of it,
 and makes up for its part of a shortage. Each also leaves free memory in proportion to its data. So a large
@@ -44,6 +44,7 @@ LEFT_FREE_PARTS_MAX: Final = 6  # a node leaves 1 / PARTS of its data free for e
 SLACK_BYTES_MAX: Final = 12 << 20  # the first SAVE makes a node and its router up to 10 MB larger
 SLACK_PARTS: Final = 4  # of its data at most, or a small shard could not make a large one give way
 REGAINED_PARTS: Final = 4  # of what a cache evicts anyway, while its keys lie in the slack
+CONNECTION_BYTES: Final = 16 << 10  # a client that blocks: three sockets, at the router and at its node
 STEP_BYTES_MIN: Final = 256 << 10
 STEP_BYTES_MAX: Final = 64 << 20
 
@@ -309,6 +310,20 @@ class Budget:
         """How much the heap may grow before writes are refused."""
         room = (self._brink_bytes - usage.total) // (1 + self.local_replica_count)
         return max(room, self.data_bytes_min - usage.data - usage.fragmentation)
+
+    def connections_max(self, usage: Usage, count: int, *, is_refusing: bool = False) -> int:
+        """How many connections a process may have that has `count`. A few are not what fills the memory.
+
+        They may take half of the reserve, so a cache has the time to evict keys for them.
+
+        Args:
+            is_refusing: it then waits for more room. After each connection that a node accepts, a router
+                tries again for a while, so a crowd would wait minutes for its errors.
+        """
+        few = self.share_bytes // 4 // CONNECTION_BYTES
+        room = self.limit_bytes - self.share_bytes // 2 - usage.total
+        has_room = room >= (self.share_bytes // 8 if is_refusing else CONNECTION_BYTES)
+        return max(count + room // CONNECTION_BYTES, few) if has_room else few
 
     def script_bytes(self, usage: Usage) -> int:
         """The limit of all of Lua."""

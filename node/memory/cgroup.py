@@ -17,6 +17,9 @@ _UNRECLAIMABLE_V1: Final = frozenset({b"total_rss", b"total_shmem"})
 _UNRECLAIMABLE_V2: Final = frozenset(
     {b"anon", b"shmem", b"sock", b"kernel_stack", b"pagetables", b"slab_unreclaimable"}
 )
+_V1_KERNEL: Final = "memory.kmem.usage_in_bytes"
+_SOCKET_BYTES: Final = 4 << 10  # of the kernel's objects, without buffers
+_SOCKET_FILE_BYTES: Final = 1 << 10  # its inode and dentry, which version 2 calls reclaimable
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,15 +29,29 @@ class CgroupLimit:
     limit_bytes: int
     directory: Path
 
-    def used_bytes(self) -> int:
+    def used_bytes(self, socket_count: int = 0) -> int:
         """The memory of all processes in the cgroup that the kernel cannot reclaim.
 
+        Args:
+            socket_count: they have at most so many. The kernel counts open sockets together with its caches
+                of files, which can be huge and cost nothing.
         Raises:
             OSError: it cannot be read now.
         """
         counts = _statistics(self.directory)
-        names = _UNRECLAIMABLE_V1 if b"total_rss" in counts else _UNRECLAIMABLE_V2
-        return sum(int(counts.get(name, 0)) for name in names)
+        if b"total_rss" in counts:
+            names = _UNRECLAIMABLE_V1
+            socket_bytes = min(socket_count * _SOCKET_BYTES, self._v1_kernel_bytes())
+        else:
+            names = _UNRECLAIMABLE_V2
+            socket_bytes = min(socket_count * _SOCKET_FILE_BYTES, int(counts.get(b"slab_reclaimable", 0)))
+        return sum(int(counts.get(name, 0)) for name in names) + socket_bytes
+
+    def _v1_kernel_bytes(self) -> int:
+        try:
+            return int((self.directory / _V1_KERNEL).read_bytes())
+        except FileNotFoundError:  # this kernel charges none of its memory to cgroups
+            return 0
 
 
 class Cgroup:

@@ -32,6 +32,7 @@ from node.memory.guests import ROOM_BYTES, ROOM_PARTS_MIN, Guests
 from node.memory.limits import clients_limit_bytes
 from node.memory.machine import MachineLimit
 from node.memory.malloc_leftovers import Leftovers
+from node.memory.sockets import count_sockets, processes_beside
 from node.memory.usage import measure
 from node.namespaces.statistics import unprotected_bytes
 from node.snapshots.paced_snapshot import open_snapshots
@@ -76,6 +77,7 @@ class MemoryKeeper:
         self._cgroup = cgroup or Cgroup()
         self._auto_limit: CgroupLimit | MachineLimit | None = None
         self._siblings, self._node_count = Siblings.of(config), 1
+        self._pids = ["self"]  # of the processes whose sockets count
         self._statm = -1  # kept open during `run`, because clients may use up all descriptors
         self._usage = Usage()
         self._guests = Guests()
@@ -115,6 +117,7 @@ class MemoryKeeper:
                 if now_ms >= cgroup_due_ms:
                     cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
                     self._return_leftovers()
+                    self._find_processes()
                     if self._read_limit() != self._auto_limit or self._count_nodes() != self._node_count:
                         self._reconsider()
                 elif self._planned_beat_ms == FULL_BEAT_MS and self._read_limit() != self._auto_limit:
@@ -122,6 +125,7 @@ class MemoryKeeper:
                 self.check()
         finally:
             self._pump.set_budget(0, 0)
+            self._pump.affordable_sessions = 0
             QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
             limit_resident(-1, 0)
             review_with(None)
@@ -158,10 +162,28 @@ class MemoryKeeper:
         self._usage = usage
         limit_resident(self._statm, budget.resident_bytes_max(usage))
         self._report_evictions(budget, usage)
+        self._limit_connections(budget, usage)
         is_replica = self._replication is not None and self._replication.is_replica
         self._apply(budget.limits(usage, is_copying=is_replica or self._engine.loading), usage)
         if self._beat_ms() < self._planned_beat_ms:  # a snapshot has begun, for example
             self._pause.cancel()
+
+    def _limit_connections(self, budget: Budget, usage: Usage) -> None:
+        count = len(self._pump.sessions)
+        is_refusing = 0 < self._pump.affordable_sessions <= count
+        self._pump.affordable_sessions = budget.connections_max(usage, count, is_refusing=is_refusing)
+        if count >= self._pump.affordable_sessions:
+            self._warn(
+                "connections", f"memory-limit leaves no room: refusing clients beyond {count} connections"
+            )
+
+    def _find_processes(self) -> None:
+        if (limit := self._cgroup_limit) is None or self._siblings is None:
+            return
+        try:
+            self._pids = processes_beside(limit.directory)
+        except OSError as error:
+            log.debug("cannot list the processes of the cgroup: %s", error)
 
     def _return_leftovers(self) -> None:
         if self._leftovers.are_due(self._process_bytes()) and self._trim_malloc(hurry=False):
@@ -316,6 +338,7 @@ class MemoryKeeper:
         self._auto_limit = found = self._read_limit()
         limit_bytes = found.limit_bytes if found else max(0, config.integer("memory-limit"))
         self._node_count = self._count_nodes()
+        self._find_processes()
         self.budget = None
         if limit_bytes:
             self.budget = Budget(
@@ -368,10 +391,12 @@ class MemoryKeeper:
         return int(resident) * _PAGE_BYTES, (int(resident) - int(shared)) * _PAGE_BYTES
 
     def _outside_bytes(self, anonymous_bytes: int) -> int:
-        if self._auto_limit is None:
+        if (limit := self._auto_limit) is None:
             return 0
         try:
-            return max(0, self._auto_limit.used_bytes() - anonymous_bytes)
+            if isinstance(limit, CgroupLimit):
+                return max(0, limit.used_bytes(count_sockets(self._pids)) - anonymous_bytes)
+            return max(0, limit.used_bytes() - anonymous_bytes)
         except OSError as error:
             log.debug("cannot read the memory that other processes use: %s", error)
             return self._usage.outside
@@ -509,6 +534,7 @@ class MemoryKeeper:
         review_with(None)
         QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
         self._pump.set_budget(0, 0)
+        self._pump.affordable_sessions = 0
         self._scripts.memory_limit_bytes = self._config.integer("script-memory-limit")
         self._engine.evictor.set_ceiling(0, 0)
         if self._replication is not None:

@@ -1,4 +1,4 @@
-"""Lets members and administrators into a process that has reached `maxclients`.
+"""Lets members and administrators into a process that has reached `maxclients`, or has no memory for more.
 
 Nobody knows at `accept` who is connecting. So a full process takes a few more connections on trial, and their
 requests decide. An application gets Redis's error at its first PING or request for data. An administrator may
@@ -156,7 +156,7 @@ class Overflow:
 
     def _turn_away(self, session: Session) -> None:
         self._pump.count_rejection(session.address)
-        self._pump.close(session, "maxclients is reached", b"-%b\r\n" % FULL)
+        self._pump.close(session, "there is no room for more clients", b"-%b\r\n" % FULL)
 
     def _worth(self, session: Session) -> tuple[int, int]:
         return self._ranks[session], session.active_ms

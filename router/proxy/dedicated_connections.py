@@ -6,7 +6,7 @@ If a connection is idle, the first attempt is compiled (node/engine/proxy/blocki
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 WHOLE_NUMBER: Final = re.compile(rb"0|[1-9]\d*")
 DECIMAL: Final = re.compile(rb"(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?")
 TIMEOUT_MAX: Final = 1e12
+_QUEUED_NOTE: Final = "queued"  # in Session.notes: the _Since of a command whose turn has come
 
 
 def one_slot(keys: Sequence[bytes], otherwise: int) -> int:
@@ -166,7 +167,7 @@ async def borrow(links: NodeConnections, slot: int, attempts: Attempts) -> Backe
         return error.reply
 
 
-def keys_of(commands: list[list[bytes]]) -> Iterator[bytes]:
+def keys_of(commands: Iterable[list[bytes]]) -> Iterator[bytes]:
     """The keys of these commands."""
     for words in commands:
         spec = find_command(words)
@@ -174,10 +175,17 @@ def keys_of(commands: list[list[bytes]]) -> Iterator[bytes]:
 
 
 class WaitsOn(Exception):
-    """Ends the task of a blocking command without a reply, because the compiled path awaits that.
+    """Ends the task of a blocking command without a reply: it waits at a node, or for a connection.
 
     The tasks of thousands of waiting clients would take most of the router's memory, and long collections.
     """
+
+
+class _Since(NamedTuple):
+    """When a command's own timeout has begun, and when the router's."""
+
+    arrived_ms: int
+    served_ms: int
 
 
 class _Attempt(NamedTuple):
@@ -190,9 +198,14 @@ class _Attempt(NamedTuple):
 
 
 class DedicatedConnections:
-    """Lends node connections to single clients. Each public method returns the encoded reply."""
+    """Lends node connections to single clients. Each public method returns the encoded reply.
 
-    def __init__(self, pump: ProxyPump, retries: Retries) -> None:
+    Args:
+        answer: starts a new task for a request.
+    """
+
+    def __init__(self, pump: ProxyPump, retries: Retries, answer: Callable[[Request], None]) -> None:
+        self._answer = answer
         self._pump = pump
         self._retries = retries
         self.parked: dict[Client, trio.Event] = {}  # their blocking commands await a change of their database
@@ -216,11 +229,24 @@ class DedicatedConnections:
         keys = list(keys_of([words]))
         slot = slot_for(client, keys, client.id % 16_384)
         client.wrote_to(slot)
-        if client.node_wait is None and not waits(words):
+        is_new = client.node_wait is None
+        if is_new and not waits(words):
             return await self._retries.ask(links, slot, encode_command(*words))
+
         client.begin_wait(words)
+        if is_new and links.spares.is_crowded(owner := links.owner(slot)):
+            links.spares.join_crowd(owner, partial(self._on_turn, request, client.engine.monotonic_now_ms))
+            raise WaitsOn
+
         reads = words[0].lower() == b"xread"
         return await self._wait_at(client, links, slot, words, None if reads or not keys else keys[0])
+
+    def _on_turn(self, request: Request, arrived_ms: int, served_ms: int) -> None:
+        """A queue that moves does not time out."""
+        client = request.client
+        client.notes = notes = client.notes or {}
+        notes[_QUEUED_NOTE] = _Since(arrived_ms, max(arrived_ms, served_ms))
+        self._answer(request)
 
     async def tell_all(self, links: NodeConnections, words: list[bytes]) -> bytes:
         """Sends a command to all primaries, on connections where no paused or running request is ahead."""
@@ -259,8 +285,10 @@ class DedicatedConnections:
         if wait is None:  # the client has gone
             raise Broken
 
-        begun_ms = engine.monotonic_now_ms if first is None else first.sent_ms
-        attempts = Attempts(links, self._retries.timeout_ms())
+        now_ms = engine.monotonic_now_ms
+        since = (client.notes or {}).pop(_QUEUED_NOTE, _Since(now_ms, now_ms))
+        begun_ms = since.arrived_ms if first is None else first.sent_ms
+        attempts = Attempts(links, self._retries.timeout_ms(), since_ms=since.served_ms)
         words = list(words)
         failed_at: set[str] = set()
         while True:

@@ -160,7 +160,7 @@ class NodeConnections:
         self.clock = clock
         self._awake = awake
         self.pacer = Pacer(start)
-        self.spares = SpareConnections(self, pump)
+        self.spares = SpareConnections(self, pump, start)
 
         self.refusal = b""
         self.invalidates = on_push is not None

@@ -255,7 +255,7 @@ class Proxy:
         cuts = HealedCuts(self.states.clock, self._begin_task, timeout_ms, self._caught.note_cut)
         self._busy = BusyNodes(member.service, self.states.clock, cuts)
         self._late_replies = LateReplies(pump, self._busy, timeout_ms)
-        self._dedicated = DedicatedConnections(pump, self._retries)
+        self._dedicated = DedicatedConnections(pump, self._retries, self._answer_anew)
         if siblings is not None:
             self.states.redirects = SiblingRedirects(pump, siblings)
         self._scripts.holds = ScriptSearch(self._scripts, self.states, self._begin_task).holds
@@ -509,6 +509,9 @@ class Proxy:
     def _take_over(self, client: Client, name: str, words: list[bytes]) -> None:
         """Goes on from a compiled first attempt. A failover ends those of all waiting clients at once."""
         self.states.of(client).pacer.soon(partial(self._begin_task, self._answer, client, name, words))
+
+    def _answer_anew(self, request: Request) -> None:
+        self._begin_task(self._answer, request.client, request.name, request.words)
 
     def _handle_in_python(self, client: Client, name: str, words: list[bytes]) -> None:
         """Handles a command that the compiled path passes up. The client is blocked until its reply."""

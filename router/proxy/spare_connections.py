@@ -6,7 +6,8 @@ grows old and is closed. The compiled path takes from the same lists (Pool.idle)
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import defaultdict, deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from node.engine.proxy.borrowed import STUCK
+from node.network.boundary import boundary
 from router.time_limits import IDLE_MS, REPLACED_MS, RETIRED_MS
 
 if TYPE_CHECKING:
@@ -40,6 +42,7 @@ class _Node:
     """
     Attributes:
         backends: all its connections, lent or idle.
+        crowd: the clients that wait for `turns` without a task, each as the call that starts one.
         served_ms: when a client last left `turns` with a connection.
         replaced_ms: when it lost its last slot; None if it has slots, or is the target of a migration.
         is_unheard: gossip suspected it when it last had slots, so it will not redirect what waits there.
@@ -48,15 +51,21 @@ class _Node:
     backends: set[Backend] = field(default_factory=set)
     idle: list[Backend] = field(default_factory=list)
     turns: trio.Semaphore = field(default_factory=partial(trio.Semaphore, DIALS_MAX))
+    crowd: deque[Callable[[int], None]] = field(default_factory=deque)
     served_ms: int = 0
     replaced_ms: int | None = None
     is_unheard: bool = False
 
 
 class SpareConnections:
-    """The unshared connections of one Identity."""
+    """The unshared connections of one Identity.
 
-    def __init__(self, links: NodeConnections, pump: ProxyPump) -> None:
+    Args:
+        start: starts a task that may run as long as the router.
+    """
+
+    def __init__(self, links: NodeConnections, pump: ProxyPump, start: Callable[..., None]) -> None:
+        self._start = start
         self._links = links
         self._pump = pump
         self._engine = links.pool.engine
@@ -104,6 +113,29 @@ class SpareConnections:
     def turns(self, address: Address | None) -> trio.Semaphore:
         """Limits the clients that try to reach this node at once. The others wait at no cost."""
         return self._nodes[address].turns
+
+    def is_crowded(self, address: Address | None) -> bool:
+        """Whether so many clients wait for a connection to this node that the next should `join_crowd`."""
+        node = self._nodes[address]
+        return bool(node.crowd) or node.turns.statistics().tasks_waiting >= DIALS_MAX
+
+    def join_crowd(self, address: Address | None, on_turn: Callable[[int], None]) -> None:
+        """Keeps a client's place in the queue for this node. A task would take 11 KB for that.
+
+        Args:
+            on_turn: called when few others are ahead, with the time at which the queue has last moved.
+        """
+        node = self._nodes[address]
+        if not node.crowd:
+            self._start(self._admit_crowd, node)
+        node.crowd.append(on_turn)
+
+    async def _admit_crowd(self, node: _Node) -> None:
+        while node.crowd:
+            async with node.turns:  # behind the tasks that the last round has started
+                for _ in range(min(len(node.crowd), DIALS_MAX)):
+                    with boundary("a client's turn to dial"):
+                        node.crowd.popleft()(node.served_ms)
 
     def _take(self, address: Address | None) -> Backend | None:
         idle = self._nodes[address].idle

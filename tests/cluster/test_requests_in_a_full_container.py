@@ -1,6 +1,8 @@
 """In a well-filled container, a request completes or is refused. The kernel kills nothing."""
 
 import random
+import resource
+import socket
 from contextlib import ExitStack, nullcontext, suppress
 from math import inf
 
@@ -102,3 +104,90 @@ def test_a_large_transaction_writes_all_or_nothing(drop_in, size_mb, is_refused)
         with pytest.raises(redis.OutOfMemoryError) if is_refused else nullcontext():
             transaction.execute()
         assert drop_in.client.dbsize() == 1 + (0 if is_refused else size_mb * 100)
+
+
+# --- a crowd of workers -----------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def workers():
+    """A list for their sockets."""
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if limits[1] < 20_000:
+        pytest.skip("needs 20,000 open files")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limits[1], limits[1]))
+    sockets = []
+    yield sockets
+    for each in sockets:
+        each.close()
+    resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+
+
+def connect(drop_in, count):
+    address = ("127.0.0.1", drop_in.client.get_connection_kwargs()["port"])
+    return (socket.create_connection(address, 60) for _ in range(count))
+
+
+def answer_of(worker):
+    """What has arrived, or None. It stays there."""
+    worker.setblocking(False)
+    with suppress(BlockingIOError):
+        return worker.recv(200, socket.MSG_PEEK)
+    return None
+
+
+def refusals_of(drop_in, workers):
+    """Waits until each worker is blocked at a node or has an answer. Returns the answers."""
+
+    def answers():
+        return [answer for answer in map(answer_of, workers) if answer is not None]
+
+    def blocked_count():
+        return sum(node.info("clients")["blocked_clients"] for node in nodes)
+
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(redis.Redis(port=port)) for port in drop_in.node_ports]
+        wait_until(
+            lambda: len(answers()) + blocked_count() == len(workers), "all have their place", within_s=60
+        )
+    return answers()
+
+
+@pytest.mark.parametrize("are_connected", [False, True])
+def test_the_workers_without_room_are_refused(drop_in, workers, are_connected):
+    with surviving(drop_in, 512):
+        key_count = fill_up(drop_in, 1000)
+        crowd = connect(drop_in, 9900)
+        for worker in list(crowd) if are_connected else crowd:
+            workers.append(worker)
+            worker.sendall(b"BRPOP jobs 0\r\n")
+
+        refusals = refusals_of(drop_in, workers)
+
+        assert {each[:34] for each in refusals} == {b"-ERR max number of clients reached"}
+        assert len(workers) - len(refusals) > 1000
+        assert drop_in.client.dbsize() == 1 + key_count
+
+
+@pytest.mark.parametrize("replica_count", [0, 1])
+def test_a_full_cache_evicts_keys_for_its_workers(drop_in, workers, replica_count):
+    drop_in.up += f" --replicas {replica_count} --set maxmemory=400mb --set maxmemory-policy=volatile-lru"
+    drop_in.node_ports = drop_in.node_ports[: 1 + replica_count]
+    with surviving(drop_in, 512):
+        assert drop_in.client.wait(replica_count, 30_000) == replica_count
+        value = random.Random(0).randbytes(4000)
+        for first in range(0, 100_000, 100):
+            pipeline = drop_in.client.pipeline(transaction=False)
+            for number in range(first, first + 100):
+                pipeline.set(number, value, ex=3600)
+            pipeline.execute()
+        assert drop_in.client.dbsize() < 100_000
+
+        for worker in connect(drop_in, 9900):
+            workers.append(worker)
+            worker.sendall(b"BRPOP jobs 0\r\n")
+        assert refusals_of(drop_in, workers) == []
+
+        drop_in.client.lpush("jobs", *["job"] * len(workers))
+        wait_until(lambda: all(map(answer_of, workers)), "each worker has a job")
+        assert set(map(answer_of, workers)) == {b"*2\r\n$4\r\njobs\r\n$3\r\njob\r\n"}

@@ -17,6 +17,7 @@ cdef class Connections:
     cdef Lingering _lingering
     cdef public object on_close  # callable(session)
     cdef public int max_clients
+    cdef public Py_ssize_t affordable_sessions  # with so many, memory-limit makes the process count as full; 0: no limit
     cdef public int reserved_clients  # the part of max_clients that only clients with priority get
     cdef public object has_priority  # callable(address) -> whether it is in priority-subnets; None: nobody is
     cdef readonly set priority_clients  # the sessions within max_clients that have priority

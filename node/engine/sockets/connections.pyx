@@ -408,7 +408,7 @@ cdef class Connections:
         return True
 
     def has_room(self, str address not None):
-        """Whether maxclients allows one more client from this address."""
+        """Whether maxclients and memory-limit allow one more client from this address."""
         return _has_room(self, address)
 
     def admit(self, Session session not None):
@@ -510,9 +510,12 @@ cdef bint _has_priority(Connections connections, str address) except -1:
 
 cdef bint _has_room(Connections connections, str address) except -1:
     cdef Py_ssize_t free = connections._free_places()
-    if free <= 0 or connections.has_priority is None:
-        return free > 0
-    return free > connections.reserved_clients - len(connections.priority_clients) or connections.has_priority(address)
+    cdef Py_ssize_t reserved = 0
+    if connections.has_priority is not None:
+        reserved = max(connections.reserved_clients - len(connections.priority_clients), 0)
+    if 0 < connections.affordable_sessions <= len(connections.sessions):
+        free = min(free, reserved)
+    return free > reserved or (free > 0 and connections.has_priority(address))
 
 
 cdef bint _may_overflow(Connections connections) except -1:

@@ -49,7 +49,7 @@ cdef class Outflow(Connections):
     cdef bint _is_client(self, Session session) except -1
     cdef bint _takes_errors(self, Session session) except -1
     cdef int _weigh(self, Session session) except -1
-    cdef int64_t _memory_bytes(self) noexcept
+    cdef int64_t _memory_bytes(self) except -1
     cdef int _limit_memory(self) except -1
     cdef int _evict(self, Session session, str reason) except -1
     cdef int _compact(self, Session session) except -1

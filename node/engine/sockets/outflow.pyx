@@ -60,6 +60,7 @@ cdef extern from "sys/socket.h" nogil:
         MSG_NOSIGNAL
 
 cdef enum:
+    SESSION_BYTES = 8192  # about what a connection takes without buffers, here and in the kernel
     SPARE_BYTES_MAX = 64 * 1024
     SEND_BYTES_MAX = 1024 * 1024  # per turn, for all sessions with large output together
     SHARE_BYTES = SEND_BYTES_MAX + 1024  # per turn and session; a value of 1 MiB fits with its header
@@ -526,9 +527,10 @@ cdef class Outflow(Connections):
             self.census.weigh(session, not session.no_evict and self._is_client(session))
         return 0
 
-    cdef int64_t _memory_bytes(self) noexcept:
+    cdef int64_t _memory_bytes(self) except -1:
         cdef Engine engine = self.engine
         cdef int64_t buffer_bytes = self.census.all_buffer_bytes + query_account.used_bytes + kept_memory_bytes()
+        buffer_bytes += len(self.sessions) * SESSION_BYTES
         return <int64_t> (engine.keyspace.held_bytes() + engine.effects.capacity_bytes) + buffer_bytes
 
     cdef int _limit_memory(self) except -1:

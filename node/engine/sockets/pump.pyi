@@ -16,6 +16,7 @@ class Pump:
     sessions: dict[int, Session]
     on_close: Callable[[Session], None] | None
     max_clients: int
+    affordable_sessions: int
     uncounted_leavers_max: int
     reserved_clients: int
     has_priority: Callable[[str], bool] | None

@@ -188,3 +188,16 @@ def test_a_transaction_counts_at_the_replicas_of_its_container():
     assert budget.may_store(400 * MB, 50 * MB)
     budget.local_replica_count = 1
     assert not budget.may_store(400 * MB, 50 * MB)
+
+
+def test_connections_take_half_of_the_reserve_and_a_few_are_always_allowed():
+    budget = Budget(LIMIT, has_maxmemory=True)
+    assert budget.connections_max(Usage(keys=LIMIT - SHARE), 3000) == 4024
+    assert budget.connections_max(Usage(keys=LIMIT - SHARE // 2), 3000) == 512
+    assert budget.connections_max(Usage(keys=LIMIT), 3) == 512
+
+
+def test_a_process_that_refuses_connections_waits_for_more_than_a_little_room():
+    budget, usage = Budget(LIMIT, has_maxmemory=True), Usage(keys=LIMIT - SHARE // 2 - MB)
+    assert budget.connections_max(usage, 3000) == 3064
+    assert budget.connections_max(usage, 3000, is_refusing=True) == 512

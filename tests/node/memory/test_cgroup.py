@@ -56,3 +56,18 @@ def test_a_kernel_without_cgroups_has_no_limit(tmp_path):
 def test_the_page_cache_does_not_count(tmp_path, stat):
     cgroup = laid_out(tmp_path, "0::/", "/", V2, {"memory.max": "500", "memory.stat": stat})
     assert cgroup.limit().used_bytes() == 123
+
+
+@pytest.mark.parametrize(
+    ("files", "expected_bytes"),
+    [
+        ({"memory.stat": "total_rss 1"}, 1),
+        ({"memory.stat": "total_rss 1", "memory.kmem.usage_in_bytes": "9000"}, 9001),
+        ({"memory.stat": "total_rss 1", "memory.kmem.usage_in_bytes": "9000000"}, 40961),
+        ({"memory.stat": "anon 1\nslab_reclaimable 9000"}, 9001),
+        ({"memory.stat": "anon 1\nslab_reclaimable 9000000"}, 10241),
+    ],
+)
+def test_sockets_count_and_the_kernels_caches_of_files_do_not(tmp_path, files, expected_bytes):
+    cgroup = laid_out(tmp_path, "0::/", "/", V2, {"memory.max": "500", **files})
+    assert cgroup.limit().used_bytes(socket_count=10) == expected_bytes

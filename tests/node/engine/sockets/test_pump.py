@@ -202,6 +202,23 @@ async def test_clients_over_the_limit_get_an_error(served: Served) -> None:
     assert served.engine.statistics()["rejected_connections"] == 1
 
 
+async def test_without_memory_for_more_clients_only_the_reserved_places_are_left(served: Served) -> None:
+    async def is_served() -> bool:
+        stream = await served.connect()
+        streams.append(stream)
+        await stream.send_all(encode_command(b"PING"))
+        return await receive_exactly(stream, 7) == b"+PONG\r\n"
+
+    streams: list[object] = []
+    pump = served.pump
+    pump.affordable_sessions = pump.reserved_clients = 1
+    pump.has_priority = lambda _address: False
+    assert [await is_served(), await is_served()] == [True, False]
+
+    pump.has_priority = lambda _address: True
+    assert [await is_served(), await is_served()] == [True, False]
+
+
 def test_a_crowd_comes_in_bit_by_bit(engine: Engine, listener: socket.socket) -> None:
     """Those who are in wait for half a millisecond of it in each turn, and for the end of one admission."""
     pump = Pump(engine)
