@@ -363,14 +363,17 @@ class Budget:
         return self.may_hold(total_bytes, size_bytes, size_bytes * (1 + 2 * self.local_replica_count))
 
     def may_forward(self, total_bytes: int, held_bytes: int, encoded_bytes: int, *, has_nodes: bool) -> bool:
-        """Whether a router may keep a transaction. It encodes it twice: to send it, and to send it again.
+        """Whether a router may keep a transaction. Its text is there twice while it is sent.
 
-        A queue must leave as much memory free as it takes, or its client is closed (`_excess_bytes`).
+        A queue above the share must leave as much memory free, or its client is closed (`_excess_bytes`).
 
         Args:
             has_nodes: the limit is also that of the nodes, one of which will have such a queue too.
         """
-        coming_bytes = 2 * encoded_bytes + held_bytes + (2 * held_bytes if has_nodes else 0)
+        left_free_bytes = held_bytes if held_bytes > self.share_bytes else 0
+        coming_bytes = (
+            2 * encoded_bytes + left_free_bytes + (held_bytes + left_free_bytes if has_nodes else 0)
+        )
         return self.may_hold(total_bytes, held_bytes, coming_bytes)
 
     def resident_bytes_max(self, usage: Usage) -> int:

@@ -181,7 +181,7 @@ class Batches:
         self._retries = retries
         self.count = 0
 
-    async def run(self, client: Client, links: NodeConnections, queued: list[list[bytes]]) -> bytes:
+    async def run(self, client: Client, links: NodeConnections, queued: Sequence[list[bytes]]) -> bytes:
         """EXEC of commands with keys of several slots, for a client that watches nothing.
 
         Raises:

@@ -111,7 +111,7 @@ async def send_and_wait(
     whole = trio.Event()
 
     def on_reply(reply: bytes) -> None:
-        got.append(reply)
+        got.append(got[-1] if got and got[-1] == reply else reply)  # one object for a transaction's QUEUED
         if len(got) == replies:
             has_failed = reply.startswith(b"-") or reply in BROKEN
             if pacer is not None and has_failed:

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
 
 from node.commands import find_command
 
 Words: TypeAlias = Sequence[bytes]
+
+JUDGED_COUNT_MAX: Final = 5_000  # commands; the footprint of each takes a kilobyte
 
 # Memcached requests that are safe to resend, unless they have one of these meta flags: compare cas, set cas,
 # invalidate, mode, create on miss, recache. With T, a read changes the expiry.
@@ -135,3 +138,9 @@ def is_repeatable(*commands: Words) -> bool:
     if len(with_data) > 1 and any(each.is_global for each in with_data):
         return False
     return not unrepeatable(footprints)
+
+
+def may_repeat(request: bytes) -> bool:
+    """`is_repeatable` for an encoded request. False for one that is too long to judge."""
+    commands = list(islice(commands_of(request), JUDGED_COUNT_MAX + 1))
+    return len(commands) <= JUDGED_COUNT_MAX and is_repeatable(*commands)

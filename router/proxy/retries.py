@@ -30,9 +30,9 @@ from node.engine.requests.reply import LEASE_ENDED_MARK
 from node.network.boundary import boundary
 from router.proxy.attempts import WRITES_ELSEWHERE, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
-from router.proxy.repeats import commands_of, footprint_of, is_repeatable, unrepeatable
+from router.proxy.repeats import commands_of, footprint_of, may_repeat, unrepeatable
 from router.proxy.slot_owners import SlotOwners
-from router.proxy.suspect_requests import NOT_RESENT, suspect_error
+from router.proxy.suspect_requests import NOT_RESENT, is_suspect, suspect_error
 from router.time_limits import PAUSES_MS
 
 if TYPE_CHECKING:
@@ -153,7 +153,7 @@ class Retries:
             if last in (UNKNOWN, SILENT):
                 if error := blame(links, request, last, lost_before=lost_before):
                     return error
-                if not is_repeatable(*commands_of(request)):
+                if not may_repeat(request):
                     if last == SILENT:
                         return SILENCE % (slot, self.timeout_ms())
                     raise Broken
@@ -477,7 +477,7 @@ def blame(links: NodeConnections, request: bytes, why: bytes, *, lost_before: bo
     if not has_failed:
         return None
 
-    commands = commands_of(request)
+    commands: Iterable[Sequence[bytes]] = filter(is_suspect, commands_of(request))
     if why == UNKNOWN and not links.identity.reads:  # no replica is asked whether it runs a long request
         now_ms = links.pool.engine.monotonic_now_ms
         commands = links.pool.scripts.proven.excuse(commands, now_ms, busy_ms=links.clock.busy_ms)

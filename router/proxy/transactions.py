@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from io import BytesIO
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from client.resp import encode_array, encode_bulk, encode_command
 from node.commands import find_command
@@ -35,7 +37,8 @@ if TYPE_CHECKING:
     from router.proxy.batches import Batches
     from router.proxy.monitoring import Monitoring
 
-# As Client.take_transaction returns them.
+# As Client.take_transaction returns them. A copy of all the words would take several times their memory.
+Queued: TypeAlias = Sequence[list[bytes]]
 NO_SLOT: Final = -1
 SEVERAL_SLOTS: Final = -2
 
@@ -138,22 +141,19 @@ class Transactions:
             if watch is not None and slot not in (NO_SLOT, watch.slot):
                 raise CommandError(CROSSSLOT)
 
-            queued = [_without_select(words, links.identity) for words in queued]
-            commands = _encoded(client, queued)
+            request, count = _encoded(client, queued, links.identity)
             tried = [] if first is None else first.replies
             since_ms = 0 if first is None else first.sent_ms
             for words in filter(is_call, queued if first is None else ()):
                 links.pool.scripts.proven.note_sent(words, client.engine.monotonic_now_ms)
 
             if watch is not None:
-                tried = tried or await self._send_watched(links, watch, queued, commands)
+                tried = tried or await self._send_watched(links, watch, queued, request, count)
                 slot = watch.slot
-                reply = _watched_reply(client, links, watch, queued, tried)
+                reply = _watched_reply(client, links, watch, request, tried)
             else:
                 slot = max(slot, 0)
-                reply = await self._retries.ask(
-                    links, slot, b"".join(commands), len(commands), tried=tried, since_ms=since_ms
-                )
+                reply = await self._retries.ask(links, slot, request, count, tried=tried, since_ms=since_ms)
 
             _note_successes(links, queued, reply)
             reply = await self._complete(client, links, slot, queued, reply)
@@ -162,7 +162,7 @@ class Transactions:
             client.unwatch()
 
     async def _complete(
-        self, client: Client, links: NodeConnections, slot: int, queued: list[list[bytes]], reply: bytes
+        self, client: Client, links: NodeConnections, slot: int, queued: Queued, reply: bytes
     ) -> bytes:
         """Adds the parts of the other primaries and the router to what the owner of `slot` has run."""
         unfinished = {at: name for at, words in enumerate(queued) if (name := _name_if_unfinished(words))}
@@ -181,7 +181,7 @@ class Transactions:
         return encode_array(replies)
 
     async def _with_own_replies(
-        self, client: Client, links: NodeConnections, queued: list[list[bytes]], reply: bytes
+        self, client: Client, links: NodeConnections, queued: Queued, reply: bytes
     ) -> bytes:
         """Replaces what the node has said about itself, or about the router's connection."""
         specs = enumerate(map(find_command, queued))
@@ -202,15 +202,13 @@ class Transactions:
         return encode_array(replies)
 
     async def _send_watched(
-        self, links: NodeConnections, watch: NodeWatch, queued: list[list[bytes]], commands: list[bytes]
+        self, links: NodeConnections, watch: NodeWatch, queued: Queued, request: bytes, count: int
     ) -> list[bytes]:
         before = watch.pool.links.identity
         now = links.identity
         # The watching connection can change neither its user nor its protocol.
         if watch.backend.closing or (before.user, before.resp) != (now.user, now.resp):
             return [UNSENT]
-        request = b"".join(commands)
-        count = len(commands)
         if watch.is_moved and watch.keys.issuperset(keys_of(queued)):  # any other may be at the source
             request = with_asking(links, request)
             count += 1
@@ -227,7 +225,7 @@ def _name_if_unfinished(words: list[bytes]) -> str:
     return spec.name if is_unfinished else ""
 
 
-def _note_successes(links: NodeConnections, queued: list[list[bytes]], reply: bytes) -> None:
+def _note_successes(links: NodeConnections, queued: Queued, reply: bytes) -> None:
     if any(map(is_call, queued)) and reply.startswith(b"*%d\r\n" % len(queued)):
         for words, item in zip(queued, items_of(reply), strict=True):
             if is_call(words) and not item.startswith(b"-"):
@@ -248,23 +246,26 @@ def _encoded_description(reply: Reply, resp: int) -> bytes:
     return b"$-1\r\n" if resp == 2 else b"_\r\n"
 
 
-def _encoded(client: Client, queued: list[list[bytes]]) -> list[bytes]:
-    """The commands that the node gets."""
-    commands = [encode_command(*words) for words in ([b"MULTI"], *queued, [b"EXEC"])]
-    if client.lead is not None:
-        commands.insert(0, client.lead)
-        client.lead = None
-    return commands
+def _encoded(client: Client, queued: Queued, identity: Identity) -> tuple[bytes, int]:
+    """The commands that the node gets, and their number."""
+    leads = [] if client.lead is None else [client.lead]
+    request = BytesIO()
+    request.writelines([*leads, encode_command("MULTI")])
+    request.writelines(encode_command(*_without_select(words, identity)) for words in queued)
+    request.write(encode_command("EXEC"))
+
+    client.lead = None
+    return request.getvalue(), len(leads) + len(queued) + 2
 
 
 def _watched_reply(
-    client: Client, links: NodeConnections, watch: NodeWatch, queued: list[list[bytes]], replies: list[bytes]
+    client: Client, links: NodeConnections, watch: NodeWatch, request: bytes, replies: list[bytes]
 ) -> bytes:
     """A transaction with WATCH has one attempt, because no other connection has the watch."""
     if replies[-1] == UNSENT:
         return _nothing_done(client)
     if replies[-1] in BROKEN:
-        if error := blame(links, b"".join(encode_command(*words) for words in queued), replies[-1]):
+        if error := blame(links, request, replies[-1]):
             return error
         raise Broken
     if watch.pool is links.pool:  # otherwise it is not fit for the clients of these links

@@ -191,3 +191,33 @@ def test_a_full_cache_evicts_keys_for_its_workers(drop_in, workers, replica_coun
         drop_in.client.lpush("jobs", *["job"] * len(workers))
         wait_until(lambda: all(map(answer_of, workers)), "each worker has a job")
         assert set(map(answer_of, workers)) == {b"*2\r\n$4\r\njobs\r\n$3\r\njob\r\n"}
+
+
+# --- long transactions ------------------------------------------------------------------------------------
+
+
+def test_a_long_transaction_frees_a_full_drop_in(drop_in):
+    with surviving(drop_in, 512):
+        key_count = fill_up(drop_in, 100, "cache")
+        syncs = full_syncs(drop_in)
+        transaction = drop_in.client.pipeline()
+        for number in range(200_000):
+            transaction.delete(f"cache:{number}")
+
+        assert transaction.execute() == [1] * 200_000
+
+        wait_until(lambda: has_caught_up(drop_in), "the replica has caught up")
+        assert (drop_in.client.dbsize(), full_syncs(drop_in)) == (1 + key_count - 200_000, syncs)
+
+
+@pytest.mark.parametrize("count", [150_000, 600_000])
+def test_a_full_drop_in_refuses_a_long_transaction_of_writes(drop_in, count):
+    with surviving(drop_in, 512):
+        key_count = fill_up(drop_in, 100, "cache")
+        transaction = drop_in.client.pipeline()
+        for number in range(count):
+            transaction.set(number, 1)
+
+        with pytest.raises(redis.ResponseError, match="command not allowed"):
+            transaction.execute()
+        assert drop_in.client.dbsize() == 1 + key_count

@@ -55,6 +55,7 @@ from node.engine.proxy.transactions cimport end_watch, queue, try_exec, try_watc
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
 from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
+from node.engine.requests.queued cimport words_of
 from node.engine.requests.rate_limits cimport command_must_wait, note_taken
 from node.engine.requests.registry cimport (
     FLAG_MAY_REPLICATE,
@@ -69,6 +70,8 @@ from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction, is_queued
 
 import re
+
+from node.engine.requests.queued import commands_in
 
 cdef enum:
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
@@ -172,8 +175,8 @@ cdef bint _follows_leaver(Client client, Command command, int routing) except -1
     keys.add_request(command, client.argv, client.argc)
     if routing == ROUTING_EXEC and client.transaction is not None:
         is_shared &= client.transaction.slot != SEVERAL_SLOTS
-        for words in client.transaction.queued:
-            keys.add_words(words)
+        for item in client.transaction.queued:
+            keys.add_words(words_of(item))
     return (<Departures> client.departures).holds(client, keys, is_shared)
 
 
@@ -425,7 +428,7 @@ cdef class Client(Pipeline):
         self.transaction, self.in_python = None, transaction.queued
         if transaction.slot != SEVERAL_SLOTS:
             self.wrote_to(max(transaction.slot, 0))
-        return transaction.slot, transaction.queued
+        return transaction.slot, commands_in(transaction.queued)
 
     def set_transaction_slots(self, slots):
         """Says which slots the queued keys have, after their database has changed its kind."""
@@ -436,7 +439,7 @@ cdef class Client(Pipeline):
     @property
     def queued(self):
         """The commands since MULTI, as lists of words."""
-        return [] if self.transaction is None else self.transaction.queued
+        return [] if self.transaction is None else commands_in(self.transaction.queued)
 
     @property
     def transaction_aborted(self):

@@ -371,6 +371,8 @@ cdef class Pipeline(Requester):
 
     cdef int _attempt_answered(self, bytes reply, bint has_failed) except -1:
         cdef FirstAttempt attempt = self.attempt
+        if attempt.replies and attempt.replies[len(attempt.replies) - 1] == reply:
+            reply = attempt.replies[len(attempt.replies) - 1]  # a long transaction gets the same one for each command
         attempt.replies.append(reply)
         attempt.has_failed |= has_failed
         attempt.missing -= 1

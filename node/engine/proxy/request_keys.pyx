@@ -10,6 +10,7 @@ from node.engine.memory.span cimport span_bytes, span_is, span_of, span_to_int64
 from node.engine.proxy.pipeline cimport ANSWERED, Request, whole_request
 from node.engine.requests.databases cimport layout_of
 from node.engine.requests.key_positions cimport listed_keys
+from node.engine.requests.queued cimport words_of
 from node.engine.requests.registry cimport (
     DATABASES_COPY,
     DATABASES_MOVE,
@@ -147,10 +148,10 @@ cdef class RequestKeys:
             if request.state != ANSWERED and not request.reads:
                 encoded = whole_request(client, request)
                 self.add_encoded(_span(encoded))
-        for words in () if client.transaction is None else client.transaction.queued:
-            self.add_words(words)
-        for words in client.in_python or ():
-            self.add_words(words)
+        for item in () if client.transaction is None else client.transaction.queued:
+            self.add_words(words_of(item))
+        for item in client.in_python or ():
+            self.add_words(words_of(item))
         return 0
 
     cdef int add_input(self) except -1:

@@ -22,8 +22,8 @@ from node.engine.proxy.pipeline cimport (
     routing_of,
 )
 from node.engine.proxy.script_calls cimport prepare_queued_script
+from node.engine.requests.queued cimport append_text, words_of
 from node.engine.requests.registry cimport FLAG_NEEDS_ROUTER, FLAG_NO_MULTI, Command
-from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
 from node.engine.memory.resident import may_forward
@@ -37,7 +37,9 @@ GUARDS = frozenset((
 cdef enum:
     REVIEW_STEP_BYTES = 1 << 20  # a transaction that has grown by this much asks whether it still fits
     FRAME_BYTES = 10  # around a word in a request
-    OBJECT_BYTES = 80  # a queued word's part of the Python objects
+    WORD_BYTES = 48  # the object of a word that is not packed
+    COMMAND_BYTES = 80  # a command's object, and its place among the awaited replies
+    PLANNED_BYTES = 320  # more for each command of a batch that is split (router/proxy/batches.py)
 
 cdef bytes NO_ROOM = b"OOM command not allowed: the transaction does not fit into what 'memory-limit' leaves."
 cdef bytes MULTI = b"*1\r\n$5\r\nMULTI\r\n"
@@ -92,7 +94,9 @@ cdef bint _has_room(Pipeline client) except -1:
     if encoded_bytes // REVIEW_STEP_BYTES == before_bytes // REVIEW_STEP_BYTES:
         return True
 
-    held_bytes = encoded_bytes + (transaction.word_count + client.argc) * OBJECT_BYTES
+    held_bytes = encoded_bytes + (transaction.word_count + client.argc) * WORD_BYTES + len(transaction.queued) * COMMAND_BYTES
+    if transaction.slot == SEVERAL_SLOTS:
+        held_bytes += len(transaction.queued) * PLANNED_BYTES
     return may_forward(held_bytes, encoded_bytes)
 
 
@@ -145,7 +149,8 @@ cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
     cdef list words
     cdef bytes name
     cdef int routing
-    for words in queued:
+    for item in queued:
+        words = words_of(item)
         name = words[0]
         command = <Command> <PyObject *> client.engine.registry.find(span_of(<const char *> name, len(name)))
         routing = routing_of(client.pool, command)
@@ -157,13 +162,9 @@ cdef bint _prepare(Pipeline client, Backend backend, list queued) except -1:
 
 
 cdef int _encode(Buf *request, list queued) except -1:
-    cdef list words
-    cdef bytes word
     buf_append(request, <const char *> MULTI, len(MULTI))
-    for words in queued:
-        resp_prefixed(request, 42, len(words))
-        for word in words:
-            resp_bulk(request, span_of(<const char *> word, len(word)))
+    for item in queued:
+        append_text(request, item)
     return buf_append(request, <const char *> EXEC, len(EXEC))
 
 

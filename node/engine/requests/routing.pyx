@@ -10,6 +10,7 @@ from node.engine.requests.call cimport ROUTE_ASKING, ROUTE_READONLY, Call
 from node.engine.requests.databases cimport closed_refusal, database_refusal, whole_database
 from node.engine.requests.engine cimport HOLDS_ALL, HOLDS_WRITES, LEAVING, Engine
 from node.engine.data.keyspace cimport Key
+from node.engine.requests.queued cimport words_of
 from node.engine.structures.whole_databases cimport may_name_database, named_database
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_of, span_to_int64
@@ -153,7 +154,8 @@ cdef bytes _route_moving(Call call, Transaction transaction, int modes):
     cdef bytes refusal = route_slot(call, transaction.slot, _route_flags(transaction), modes, [])
     if refusal is not None:
         return refusal
-    for words in transaction.queued:
+    for item in transaction.queued:
+        words = words_of(item)
         command = engine.registry.get(words[0].decode("latin-1"))
         if command.children is not None and len(words) > 1:
             command = command.children[words[1].lower()]

@@ -12,6 +12,7 @@ from node.engine.memory.entry cimport ENCODING_OBJECT, TYPE_HASH, Entry, entry_e
 from node.engine.memory.resident cimport forget_written
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE, Call
 from node.engine.requests.engine cimport Engine
+from node.engine.requests.queued cimport UNPACKED_COUNT, packed_if_small, words_of
 from node.engine.requests.registry cimport (
     FLAG_DENYOOM,
     FLAG_LOADING,
@@ -53,10 +54,14 @@ cdef class Transaction:
 
     cdef int queue(self, list words, uint32_t flags) except -1:
         cdef bytes word
-        self.queued.append(words)
-        self.word_count += len(words)
-        for word in words:
-            self.queued_bytes += len(word)
+        item = words if len(self.queued) < UNPACKED_COUNT else packed_if_small(words)
+        self.queued.append(item)
+        if item is words:
+            self.word_count += len(words)
+            for word in words:
+                self.queued_bytes += len(word)
+        else:
+            self.queued_bytes += len(<bytes> item)
         self.some_flags |= flags
         self.every_flag &= flags
         return 0
@@ -96,7 +101,7 @@ cdef class Transaction:
         self.queued.reverse()  # each command is freed when it has run, which leaves its memory to the stream
         try:
             while self.queued:
-                words = self.queued.pop()
+                words = words_of(self.queued.pop())
                 checkpoint_quietly(COMMAND_WORK)
                 mark = call.out.used_bytes
                 try:

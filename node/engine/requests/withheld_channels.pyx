@@ -24,6 +24,7 @@ from libc.string cimport memchr, memcpy, memset
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.engine cimport Engine
+from node.engine.requests.queued cimport words_of
 from node.engine.requests.session cimport Session
 
 from functools import partial
@@ -170,7 +171,8 @@ cdef class WithheldChannels:
     cdef bint _ask_for_queued(self, Session session) except -1:
         cdef bint is_concerned = False, loads_script = False
         cdef bytes word
-        for words in session.transaction.queued:
+        for item in session.transaction.queued:
+            words = words_of(item)
             command = words[0].lower().decode("latin-1")
             loads_script |= command in ("script", "function")
             if command == "publish":

@@ -14,6 +14,7 @@ from node.engine.memory.entry cimport TYPE_LIST, TYPE_SET, TYPE_ZSET, Entry, ent
 from node.engine.memory.span cimport span_bytes, span_is, span_of
 from node.engine.memory.table cimport table_find, word_entry, word_is_cold
 from node.engine.requests.key_positions cimport KeyPositions, find_keys, listed_keys
+from node.engine.requests.queued cimport words_of
 from node.engine.requests.registry cimport FLAG_KEY_ONLY, FLAG_KEY_PATTERNS, FLAG_PUBSUB, FLAG_WRITE
 from node.engine.structures.database cimport Database
 
@@ -106,7 +107,8 @@ cdef int add_keys(Buf *names, list kept, Session session, Command command) excep
     if command.name != "exec":
         return 0
     try:
-        for words in session.transaction.queued:
+        for item in session.transaction.queued:
+            words = words_of(item)
             word_count += len(words)
             if word_count > 4 * KEYS_MAX:
                 break

@@ -76,7 +76,7 @@ HOLDERS = {
     "tracked prefixes": b"".join(
         encode_command(b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", n) for n in NAMES
     ),
-    "tiny queued commands": encode_command(b"MULTI") + encode_command(b"GET", b"a") * 15_000,
+    "tiny queued commands": encode_command(b"MULTI") + encode_command(b"GET", b"a") * 25_000,
     "waiting for keys": encode_command(b"BLPOP", *(b"%d" % key for key in range(10_000)), b"0"),
 }
 

@@ -10,7 +10,14 @@ from bench.harness.samples import rows
 from client.resp import encode_command
 from node.command_facts import WHILE_WAITING
 from node.engine.data.digest import digest
-from router.proxy.repeats import commands_of, footprint_of, is_repeatable, unrepeatable
+from router.proxy.repeats import (
+    JUDGED_COUNT_MAX,
+    commands_of,
+    footprint_of,
+    is_repeatable,
+    may_repeat,
+    unrepeatable,
+)
 from tests.support.engines import Clocked
 from tests.support.sample_requests import samples
 
@@ -173,3 +180,9 @@ def test_what_precedes_a_command_that_is_not_repeated_may_not_undo_it(line, sett
 def test_a_request_is_split_into_the_commands_that_made_it():
     made = [[b"SET", b"\r\n*1\r\n", b"x" * 12], [b"PING"], [b"MGET", *[b""] * 11]]
     assert list(commands_of(b"".join(encode_command(*words) for words in made))) == made
+
+
+def test_a_request_that_is_too_long_to_judge_is_not_repeated() -> None:
+    read = encode_command("GET", "k")
+    assert may_repeat(read * JUDGED_COUNT_MAX)
+    assert not may_repeat(read * (JUDGED_COUNT_MAX + 1))

@@ -219,6 +219,17 @@ def test_transactions_are_queued_here(nodes: Nodes) -> None:
     assert client.take_transaction() == (slot_of(keys[0]), [[b"SET", keys[0], b"1"]])
 
 
+def test_a_long_transaction_keeps_its_words(nodes: Nodes) -> None:
+    client, key = nodes.client(), keys_of_all()[0]
+    said = [[b"RPUSH", key, b"", b"\r\n$1\r\n", bytes(size)] for size in range(0, 6000, 3)]
+    client.feed(b"".join(encode_command(*words) for words in [[b"MULTI"], *said]))
+    while len(client.queued) < len(said):
+        client.feed(b"")
+
+    _, queued = client.take_transaction()
+    assert (list(queued), queued[1200]) == (said, said[1200])
+
+
 @pytest.mark.parametrize("seed", seeds(40))
 def test_whatever_happens_each_client_sees_one_server(nodes: Nodes, seed: int) -> None:
     """Random pipelines in random pieces; nodes answer some, refuse some, and some break the connection."""
