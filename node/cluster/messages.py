@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from operator import call
@@ -194,7 +194,7 @@ class _Link:
     def __init__(self, member: MemberView, greeting: Callable[[], bytes]) -> None:
         self._greeting = greeting
         self.address = member_address(member)
-        self._waiting: list[bytes] = []
+        self._waiting: list[bytes | memoryview] = []  # a long script's messages are shared by all links
         self._waiting_bytes = 0
         self._woken = trio.Event()
         self._scope = trio.CancelScope()
@@ -233,26 +233,30 @@ class _Link:
         self._kept_bytes = 0
         self._probed = (0, 0)
         if kept:
-            aged = (_age(now_s - each.at_s) + each.relays for each in kept)
-            self.send(b"".join(aged) + _age(0))
+            aged = (part for each in kept for part in (_age(now_s - each.at_s), each.relays))
+            self._queue([*aged, _age(0)])
 
     def send(self, data: bytes) -> None:
         """Sends or queues the data, or drops it if the queue is full."""
+        sent_bytes = 0
         if self._idle is not None:
             with suppress(OSError):  # the task meets it again, and reports it
-                data = data[self._idle.send_at_once(data) :]
-            if not data:
-                return
-            self._idle = None
-        if self._waiting_bytes + len(data) > WAITING_BYTES_MAX and self._waiting:
+                sent_bytes = self._idle.send_at_once(data)
+        if sent_bytes < len(data):
+            self._queue([memoryview(data)[sent_bytes:] if sent_bytes else data])
+
+    def _queue(self, parts: list[bytes | memoryview]) -> None:
+        self._idle = None
+        if self._waiting_bytes > WAITING_BYTES_MAX:
             if not self._dropping:
                 log.warning(
                     "%s:%d reads pub/sub messages too slowly: its subscribers miss some", *self.address
                 )
             self._dropping = True
             return
-        self._waiting.append(data)
-        self._waiting_bytes += len(data)
+        self._waiting += parts
+        # One long script does not make the member slow, so the messages behind its own must still pass.
+        self._waiting_bytes += min(sum(map(len, parts)), WAITING_BYTES_MAX // 2)
         self._woken.set()
 
     def end(self) -> None:
@@ -321,9 +325,8 @@ class _Link:
             nursery.start_soon(self._read_notices, connection)
             while True:
                 await self._woken.wait()
-                data = self._take()
-                for at in range(0, len(data), PIECE_BYTES):
-                    await connection.send(data[at : at + PIECE_BYTES])
+                for piece in _in_pieces(self._take()):
+                    await connection.send(piece)
                     await trio.lowlevel.checkpoint()
                 if not self._waiting:
                     self._idle = connection
@@ -339,14 +342,26 @@ class _Link:
                     self._send_kept()
         raise trio.BrokenResourceError("it closed the link")
 
-    def _take(self) -> bytes:
+    def _take(self) -> list[bytes | memoryview]:
         """Empties the queue and returns its data."""
-        data = b"".join(self._waiting)
-        self._waiting.clear()
+        data, self._waiting = self._waiting, []
         self._waiting_bytes = 0
         self._dropping = False
         self._woken = trio.Event()
         return data
+
+
+def _in_pieces(parts: list[bytes | memoryview]) -> Iterator[bytes]:
+    """Joins small parts and cuts large ones, without a copy of them all."""
+    piece = bytearray()
+    for part in parts:
+        for at in range(0, len(part), PIECE_BYTES):
+            piece += part[at : at + PIECE_BYTES]
+            if len(piece) >= PIECE_BYTES:
+                yield bytes(piece)
+                piece.clear()
+    if piece:
+        yield bytes(piece)
 
 
 def _age(age_s: float) -> bytes:

@@ -221,3 +221,49 @@ def test_a_full_drop_in_refuses_a_long_transaction_of_writes(drop_in, count):
         with pytest.raises(redis.ResponseError, match="command not allowed"):
             transaction.execute()
         assert drop_in.client.dbsize() == 1 + key_count
+
+
+# --- a script's messages ----------------------------------------------------------------------------------
+
+PUBLISHING = """
+local filling, count = string.rep('x', 10000), 0
+while count < tonumber(ARGV[1]) do
+    local reply = redis.pcall('PUBLISH', 'news', count .. ' ' .. filling)
+    if type(reply) == 'table' then return {count, reply.err} end
+    count = count + 1
+end
+return {count, ''}
+"""
+
+
+def heard_until_end(subscriber):
+    """The numbers of its messages, and whether it was closed before the last."""
+    numbers = []
+    with suppress(redis.ConnectionError, redis.ResponseError):
+        while (message := subscriber.read_response()[2]) != b"end":
+            numbers.append(int(message.split()[0]))
+        return numbers, False
+    return numbers, True
+
+
+@pytest.mark.parametrize("listens_at", [(), ("proxy",), ("replica",), ("proxy", "primary", "replica")])
+def test_a_script_is_stopped_before_its_messages_fill_the_container(drop_in, listens_at):
+    ports = dict(zip(("primary", "replica"), drop_in.node_ports, strict=True))
+    ports["proxy"] = drop_in.client.get_connection_kwargs()["port"]
+    with surviving(drop_in, 512), ExitStack() as stack:
+        fill_up(drop_in, 1000, count_max=50_000)
+        subscribers = [
+            redis.Connection(port=ports[each], protocol=2, socket_timeout=60) for each in listens_at
+        ]
+        for each in subscribers:
+            stack.callback(each.disconnect)
+            each.send_command("SUBSCRIBE", "news")
+            each.read_response()
+
+        count, error = drop_in.client.eval(PUBLISHING, 0, 60_000)
+        drop_in.client.publish("news", "end")
+
+        assert count > 2000
+        assert error.startswith(b"OOM ")
+        for numbers, was_closed in map(heard_until_end, subscribers):
+            assert numbers == list(range(len(numbers) if was_closed else count))

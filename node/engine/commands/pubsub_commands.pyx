@@ -14,7 +14,24 @@ from node.engine.requests.session cimport Session
 
 from time import monotonic
 
+from node.engine.memory.resident import may_hold
+
+cdef enum:
+    REVIEW_STEP_BYTES = 1 << 20  # the messages for other members ask for room whenever they have grown by this much
+    RELAY_BYTES = 64  # at most, around a channel and its message
+
 cdef str SKIPS_NOTE = "skips relayed"  # in Session.notes of a member's link: its messages are older than the first subscription
+cdef bytes NO_ROOM = b"OOM command not allowed: the messages for other nodes do not fit into what 'memory-limit' leaves."
+
+
+# Messages wait in `pubsub` for the end of the turn, and are then copied once. One script can publish any amount.
+cdef bint _has_room(Session s, PubSub pubsub) except -1:
+    cdef Py_ssize_t before_bytes = pubsub.for_members.used_bytes + pubsub.for_shard.used_bytes
+    cdef Py_ssize_t size_bytes = s.argv[1].len_bytes + s.argv[2].len_bytes + RELAY_BYTES
+    cdef Py_ssize_t after_bytes = before_bytes + size_bytes
+    if after_bytes // REVIEW_STEP_BYTES == before_bytes // REVIEW_STEP_BYTES or pubsub.on_outgoing is None or s.apply_stream:
+        return True
+    return may_hold(after_bytes, size_bytes + after_bytes)
 
 
 # Forwards the message to other nodes' subscribers: to the cluster's members, or on a stand-alone node to its replicas.
@@ -64,6 +81,9 @@ cdef int _publish(Session s) except -1:
     cdef int64_t count
     if _is_old(s):
         return 0
+    if not _has_room(s, pubsub):
+        return s.reply_error_bytes(NO_ROOM)
+
     count = pubsub.publish(s.argv[1], s.argv[2])
     count += _publish_to_routers(s, pubsub, 1)
     _pass_on(s, pubsub, False)
@@ -75,6 +95,9 @@ cdef int _spublish(Session s) except -1:
     cdef int64_t count
     if _is_old(s):
         return 0
+    if not _has_room(s, pubsub):
+        return s.reply_error_bytes(NO_ROOM)
+
     count = pubsub.publish_in_shard(s.argv[1], s.argv[2])
     if _routers_listen(s, pubsub):
         count += pubsub.of_routers.publish_in_shard(s.argv[1], s.argv[2])
