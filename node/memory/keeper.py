@@ -84,6 +84,7 @@ class MemoryKeeper:
         self._leftovers = Leftovers(0)
         self._evicted_count = 0  # at the last check
         self._expected_outside_bytes = 0  # while a child process may still grow
+        self._child_bytes = 0  # its part of that
         self._is_due = True  # a changed parameter has not been applied to the engine yet
         self._pause, self._planned_beat_ms = trio.CancelScope(), 0  # the sleep of `run`, and its length
         self._next_trim_s = 0.0
@@ -237,29 +238,29 @@ class MemoryKeeper:
         try:
             yield await self._make_room(size_bytes)
         finally:
-            self._expected_outside_bytes = 0
+            self._expected_outside_bytes = self._child_bytes = 0
 
     async def _make_room(self, size_bytes: int) -> bool:
         """Takes the room in steps, so that eviction keeps up and no write is refused."""
         self.check()
         if (budget := self.budget) is None or self._cgroup_limit is None:
             return True
-        if size_bytes > budget.free_bytes(self._usage) + self._evictable_bytes(budget):
+        unused_bytes = max(0, budget.guest_room_bytes - budget.guest_bytes)  # a child is a guest too
+        if size_bytes > budget.free_bytes(self._usage) + unused_bytes + self._evictable_bytes(budget):
             return False
-        self._expected_outside_bytes = self._usage.outside
-        wanted_bytes, step_bytes = self._usage.outside + size_bytes, budget.share_bytes // 4
+
+        outside_bytes, step_bytes = self._usage.outside, budget.share_bytes // 4
         with trio.move_on_after(MAKE_ROOM_S):
             while True:
                 if budget.free_bytes(self._usage) < -step_bytes:
                     await trio.sleep(QUICK_BEAT_MS / 1000)
-                elif self._expected_outside_bytes == wanted_bytes:
+                elif self._child_bytes == size_bytes:
                     return True
                 else:
-                    self._expected_outside_bytes = min(
-                        self._expected_outside_bytes + step_bytes, wanted_bytes
-                    )
+                    self._child_bytes = min(self._child_bytes + step_bytes, size_bytes)
+                    self._expected_outside_bytes = outside_bytes + self._child_bytes
                 self.check()
-        self._expected_outside_bytes = 0
+        self._expected_outside_bytes = self._child_bytes = 0
         return False
 
     def _evictable_bytes(self, budget: Budget) -> int:
@@ -405,7 +406,8 @@ class MemoryKeeper:
         """Only when it matters: a large cgroup may have thousands of processes."""
         if (budget := self.budget) is not None and budget.guest_room_bytes:
             is_half_full = 2 * (total_bytes + code_bytes) > limit.limit_bytes
-            budget.guest_bytes = self._guests.used_bytes(limit.directory, total_bytes) if is_half_full else 0
+            found_bytes = self._guests.used_bytes(limit.directory, total_bytes) if is_half_full else 0
+            budget.guest_bytes = max(found_bytes, self._child_bytes)
 
     def _take(self, step: Step, wanted_bytes: int, budget: Budget, usage: Usage) -> bool:
         """Takes one step. Returns False if it ran out of time."""
