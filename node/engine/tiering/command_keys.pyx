@@ -109,6 +109,7 @@ cdef int add_keys(Buf *names, list kept, Session session, Command command) excep
     try:
         for item in session.transaction.queued:
             words = words_of(item)
+            kept.append(words)  # `names` will point into them
             word_count += len(words)
             if word_count > 4 * KEYS_MAX:
                 break
