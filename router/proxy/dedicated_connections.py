@@ -248,6 +248,14 @@ class DedicatedConnections:
         notes[_QUEUED_NOTE] = _Since(arrived_ms, max(arrived_ms, served_ms))
         self._answer(request)
 
+    def _end_queueing(self, client: Client) -> _Since:
+        """Raises Broken if the client has left in the crowd, because its pop would take a later job."""
+        now_ms = client.engine.monotonic_now_ms
+        since: _Since | None = (client.notes or {}).pop(_QUEUED_NOTE, None)
+        if since is not None and self._pump.has_left(client):
+            raise Broken
+        return since or _Since(now_ms, now_ms)
+
     async def tell_all(self, links: NodeConnections, words: list[bytes]) -> bytes:
         """Sends a command to all primaries, on connections where no paused or running request is ahead."""
 
@@ -285,8 +293,7 @@ class DedicatedConnections:
         if wait is None:  # the client has gone
             raise Broken
 
-        now_ms = engine.monotonic_now_ms
-        since = (client.notes or {}).pop(_QUEUED_NOTE, _Since(now_ms, now_ms))
+        since = self._end_queueing(client)
         begun_ms = since.arrived_ms if first is None else first.sent_ms
         attempts = Attempts(links, self._retries.timeout_ms(), since_ms=since.served_ms)
         words = list(words)
