@@ -22,16 +22,28 @@ cdef enum:
 
 cdef str SKIPS_NOTE = "skips relayed"  # in Session.notes of a member's link: its messages are older than the first subscription
 cdef bytes NO_ROOM = b"OOM command not allowed: the messages for other nodes do not fit into what 'memory-limit' leaves."
+cdef Py_ssize_t full_bytes = -1  # the size at which the messages of a script have last run out of room
 
 
 # Messages wait in `pubsub` for the end of the turn, and are then copied once. One script can publish any amount.
+# It must not fail half way, so the other members then miss messages, as they do when they are slow.
 cdef bint _has_room(Session s, PubSub pubsub) except -1:
+    global full_bytes
     cdef Py_ssize_t before_bytes = pubsub.for_members.used_bytes + pubsub.for_shard.used_bytes
     cdef Py_ssize_t size_bytes = s.argv[1].len_bytes + s.argv[2].len_bytes + RELAY_BYTES
     cdef Py_ssize_t after_bytes = before_bytes + size_bytes
+    if before_bytes == full_bytes:
+        return False
+
+    full_bytes = -1
     if after_bytes // REVIEW_STEP_BYTES == before_bytes // REVIEW_STEP_BYTES or pubsub.on_outgoing is None or s.apply_stream:
         return True
-    return may_hold(after_bytes, size_bytes + after_bytes)
+    if may_hold(after_bytes, size_bytes + after_bytes):
+        return True
+
+    if before_bytes >= REVIEW_STEP_BYTES:  # asking again for each further message would take minutes
+        full_bytes = before_bytes
+    return False
 
 
 # Forwards the message to other nodes' subscribers: to the cluster's members, or on a stand-alone node to its replicas.
@@ -40,6 +52,7 @@ cdef int _pass_on(Session s, PubSub pubsub, bint in_shard) except -1:
     cdef int index
     if engine.cluster:
         engine.observer.due = True
+        engine.turn_pushed_bytes += 2 * s.argv[2].len_bytes  # the subscribers' messages need the same free memory
         is_ours = in_shard and engine.slot_owner[slot_of_span(s.argv[1])] == engine.self_owner
         return pubsub.relay(s.argv[1], s.argv[2], in_shard, not is_ours)
     if s.apply_stream or s.keyspace.replica_mode:
@@ -81,12 +94,14 @@ cdef int _publish(Session s) except -1:
     cdef int64_t count
     if _is_old(s):
         return 0
-    if not _has_room(s, pubsub):
+    cdef bint has_room = _has_room(s, pubsub)
+    if not has_room and not s.running_script_or_multi:
         return s.reply_error_bytes(NO_ROOM)
 
     count = pubsub.publish(s.argv[1], s.argv[2])
     count += _publish_to_routers(s, pubsub, 1)
-    _pass_on(s, pubsub, False)
+    if has_room:
+        _pass_on(s, pubsub, False)
     return s.reply_int64(count)
 
 
@@ -95,13 +110,15 @@ cdef int _spublish(Session s) except -1:
     cdef int64_t count
     if _is_old(s):
         return 0
-    if not _has_room(s, pubsub):
+    cdef bint has_room = _has_room(s, pubsub)
+    if not has_room and not s.running_script_or_multi:
         return s.reply_error_bytes(NO_ROOM)
 
     count = pubsub.publish_in_shard(s.argv[1], s.argv[2])
     if _routers_listen(s, pubsub):
         count += pubsub.of_routers.publish_in_shard(s.argv[1], s.argv[2])
-    _pass_on(s, pubsub, True)
+    if has_room:
+        _pass_on(s, pubsub, True)
     return s.reply_int64(count)
 
 
