@@ -2,6 +2,7 @@
 
 Both are on one disk, where a second file would only double the work. The replica cannot just skip its saves,
 because its old file could be elected after a power cut. It saves itself if no file comes.
+At a stop it takes a copy instead, because people then overwrite a node's file, and that must not change both.
 """
 
 from __future__ import annotations
@@ -14,10 +15,12 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from node.replication.history import StreamPosition
+from node.snapshots.disk import Files, FreshFile
 
 LOOK_INTERVAL_MS: Final = 500
 PATIENCE_LOOKS: Final = 6  # the primary's rule falls due at about the same time as ours
 SAMPLES_MAX: Final = 1024
+COPY_BYTES: Final = 1 << 20
 
 Stamps: TypeAlias = dict[Path, tuple[int, int, int]]  # of each file: its inode, time and size
 
@@ -90,3 +93,16 @@ def link_beside(source: Path, own: Path) -> Path:
     link.unlink(missing_ok=True)
     os.link(source, link)
     return link
+
+
+def copy_beside(source: Path, own: Path) -> Path:
+    """Like `link_beside`, with a flushed copy. An encrypted file is copied as it is."""
+    copy = FreshFile(Files(), own.with_name(f"{own.name}.link"))
+    try:
+        with source.open("rb") as original:
+            while piece := original.read(COPY_BYTES):
+                copy.write([piece])
+        copy.finish()
+    finally:
+        copy.discard()
+    return copy.path

@@ -38,6 +38,7 @@ from node.persistence.data_files import DataFiles
 from node.persistence.linked_saves import (
     LOOK_INTERVAL_MS,
     LinkedSaves,
+    copy_beside,
     link_beside,
     look_at_siblings,
     may_link,
@@ -98,7 +99,7 @@ class _Save:
     hurry: bool  # no client is served any more, so the snapshot need not be paced
     wanted: bool = True
     snapshot: PacedSnapshot | None = None
-    was_outrun: bool = False
+    overruns: int = 0
     is_done: bool = False  # the file holds the present state already
     later: _Moment | None = None  # the save begins again with this one
     source: Path | None = None  # another node's file, which is linked if it still fits
@@ -174,7 +175,7 @@ class Persistence(DataFiles):
         self._saved_changes = 0
         self._discounted = 0  # of the changes since the last snapshot began
         self._saved_position: StreamPosition | None = None  # of the last snapshot that we have written
-        self._saved_description: dict[bytes, bytes] = {}
+        self._last_description: dict[bytes, bytes] | None = None  # of a snapshot written in this stop
         self._tried_offset = -1  # for which `secure` has begun a snapshot
         self._save_due_ms: int | None = None  # set while the snapshot file must be replaced, see `save_soon`
         self._outdatings = 0  # counts `save_anew`
@@ -362,7 +363,7 @@ class Persistence(DataFiles):
             ("rdb_last_bgsave_time_sec", status.took_s),
             ("rdb_current_bgsave_time_sec", running_s),
             ("rdb_saves", status.saves),
-            ("rdb_saves_consecutive_failures", status.failures),
+            ("rdb_saves_consecutive_failures", status.failures + (0 if save is None else save.overruns)),
             ("rdb_last_cow_size", 0),
             ("rdb_last_load_keys_expired", stored.loaded_expired),
             ("rdb_last_load_keys_loaded", stored.loaded_keys),
@@ -644,12 +645,12 @@ class Persistence(DataFiles):
         return await self._write(save)
 
     async def _keep_own_file(self) -> bool:
-        """Returns whether our file already holds the present state. Its time then tells the launcher so."""
+        """Returns whether this stop has saved the present state. The file's time then tells the launcher."""
         position = self._replication.stream_position
         if position is None or self._changes or self.is_save_due:
             return False
         with closing(await self._take_snapshot()) as snapshot:
-            if snapshot.description != self._saved_description:
+            if snapshot.description != self._last_description:
                 return False
         if await self.stored.position_of(self.path) != position:  # somebody has replaced it
             return False
@@ -761,7 +762,7 @@ class Persistence(DataFiles):
         moment = save.later
         save.later = None
         moment = moment or self._moment_of(await self._take_snapshot())
-        outdatings = moment.outdatings
+        outdatings, is_in_stop = moment.outdatings, self._replication.feeder.expects_stop()
 
         with closing(moment.snapshot) as snapshot:
             if not self._is_whole:  # a full sync or a restore has begun while the snapshot had to wait
@@ -784,20 +785,21 @@ class Persistence(DataFiles):
                 raise
             except SnapshotOverrun as error:
                 log.warning("the save begins again: %s", error)
-                self._is_outrun = save.was_outrun = True
+                save.overruns += 1
+                self._is_outrun = True
                 return None
 
-        self._is_outrun = save.was_outrun  # a drop-in's router then asks for another moment
+        self._is_outrun = save.overruns > 0  # a drop-in's router then asks for another moment
         self._saved_changes = moment.changes
         self._saved_position = moment.position
-        self._saved_description = snapshot.description
+        self._last_description = snapshot.description if is_in_stop else None
         if (outdatings, moment.due_ms) == (self._outdatings, self._save_due_ms):
             self._save_due_ms = None
         return f"saved {snapshot.entry_count} keys, {size_bytes} bytes,"
 
     def _pressure(self, save: _Save) -> float:
         """See Throttle.rest_ms. While a database changes its kind, its clients wait for the file."""
-        return 1.0 if save.hurry or save.was_outrun or self._engine.changing_databases else 0.0
+        return 1.0 if save.hurry or save.overruns or self._engine.changing_databases else 0.0
 
     def _moment_of(self, snapshot: PacedSnapshot) -> _Moment:
         self._discounted = 0
@@ -875,16 +877,17 @@ class Persistence(DataFiles):
         theirs = await self.stored.position_of(path)
 
         now = self._replication.stream_position
+        if self._ending:
+            return theirs if theirs == now else None
         fits = self._is_whole and may_link(theirs, own, now)
-        is_enough = theirs == now if self._ending else self._leaves_saves_to_primary
-        return theirs if fits and is_enough else None
+        return theirs if fits and self._leaves_saves_to_primary else None
 
     async def _link(self, save: _Save) -> str | None:
         """Like `_write_once`. Raises SaveCancelled if no link is possible: the rules decide then."""
         source = save.source
         save.source = None
         try:
-            link = await self._blocking(link_beside, source, self.path)
+            link = await self._blocking(copy_beside if save.hurry else link_beside, source, self.path)
             try:
                 if position := await self._linkable_position(link):
                     await self._blocking(self._files.replace, link, self.path)
@@ -903,7 +906,7 @@ class Persistence(DataFiles):
         self._saved_changes = max(self._saved_changes, self._linked.changes_in(position.offset))
         self._saved_position = position
         self._discounted = 0
-        return f"linked {source}"
+        return f"{'copied' if save.hurry else 'linked'} {source}"
 
     # --- inside: loading ----------------------------------------------------------------------------------
     def _note_loaded(self) -> None:

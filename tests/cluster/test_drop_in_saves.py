@@ -82,7 +82,7 @@ def test_the_dump_shows_one_moment_and_a_start_after_a_crash_has_all_of_it(drop_
     assert counts_at(drop_in.port) == dumped != [0] * 16
 
 
-def test_the_replica_links_the_file_of_its_primary_also_at_a_stop(drop_in):
+def test_the_replica_links_the_file_of_its_primary_and_copies_it_at_a_stop(drop_in):
     drop_in.configure("save 1 1")
     drop_in.start()
     first, second = drop_in.snapshots
@@ -99,7 +99,8 @@ def test_the_replica_links_the_file_of_its_primary_also_at_a_stop(drop_in):
     ask(drop_in.port, "CONFIG SET repl-ping-replica-period 1")
     write_day(drop_in.port, "tuesday")
     drop_in.stop()
-    assert first.samefile(second)
+    assert not first.samefile(second)
+    assert first.read_bytes() == second.read_bytes()
     assert day_in(drop_in.old_dump) == "tuesday"
 
     drop_in.start()

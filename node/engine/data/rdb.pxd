@@ -140,6 +140,7 @@ cdef class _EncodingSink(SnapshotSink):
 # Passes the entries that it encodes to a file, which is read back when the walk has ended.
 cdef class _OverflowSink(_EncodingSink):
     cdef object file
+    cdef Py_ssize_t written_bytes
 
     cdef int flush(self) except -1
 

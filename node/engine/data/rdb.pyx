@@ -921,9 +921,17 @@ cdef class _OverflowSink(_EncodingSink):
         return 0
 
     cdef int flush(self) except -1:
-        if self.out.used_bytes > 0:
-            self.file.write([PyBytes_FromStringAndSize(<const char *> self.out.data, self.out.used_bytes)])
-            self.out.used_bytes = 0
+        cdef Py_ssize_t before_bytes = self.written_bytes
+        if self.out.used_bytes == 0:
+            return 0
+        self.file.write([PyBytes_FromStringAndSize(<const char *> self.out.data, self.out.used_bytes)])
+        self.written_bytes += self.out.used_bytes
+        self.out.used_bytes = 0
+
+        # A file system in RAM counts against memory-limit.
+        is_due = self.written_bytes // REVIEW_STEP_BYTES > before_bytes // REVIEW_STEP_BYTES
+        if is_due and not may_hold(self.written_bytes, 0):
+            _overrun(self, "memory-limit leaves no room for its file")
         return 0
 
 

@@ -1,5 +1,7 @@
 """In the stop of a cluster, a node does not write the same snapshot again."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from client.call import connect
@@ -19,11 +21,12 @@ CHANGES = [
 ]
 
 
-async def saved_node(nursery, tmp_path):
+async def saved_node(nursery, tmp_path, in_stop=True):
     node, address = await start_node(nursery, tmp_path, "save=3600 1")
     node.engine.effects.activate()
     await call(address, "SET a 1")
-    await call(address, "SAVE")
+    with mark_stopping(tmp_path) if in_stop else nullcontext():
+        await call(address, "SAVE")
     (tmp_path / "first").hardlink_to(node.persistence.path)
     return node, address
 
@@ -53,3 +56,10 @@ async def test_it_saves_again_if_the_file_is_gone_or_replaced(nursery, tmp_path,
     with mark_stopping(tmp_path):
         assert await node.persistence.finish()
     assert path.stat().st_size == (tmp_path / "first").stat().st_size
+
+
+async def test_it_does_not_trust_a_file_from_before_the_stop(nursery, tmp_path):
+    node, _ = await saved_node(nursery, tmp_path, in_stop=False)
+    with mark_stopping(tmp_path):
+        assert await node.persistence.finish()
+    assert not node.persistence.path.samefile(tmp_path / "first")
