@@ -7,7 +7,7 @@ from tests.cluster.full_container.servers import PEER, DropIn, Peer
 from tests.support.peers import needs
 from tests.support.seeds import seeds
 
-pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.parametrize("seed", seeds(5))]
+pytestmark = [pytest.mark.slow, pytest.mark.long, needs(PEER), pytest.mark.parametrize("seed", seeds(5))]
 
 
 def test_a_drop_in_keeps_its_promises(seed):
@@ -15,7 +15,6 @@ def test_a_drop_in_keeps_its_promises(seed):
 
 
 @pytest.mark.oracle
-@needs(PEER)
 def test_redis_agrees_with_the_model_unless_it_is_killed(seed, record_property):
     try:
         play(draw_case(seed), Peer)

@@ -51,7 +51,7 @@ class Case:
         return replace(self, rounds=tuple(rounds))
 
     def settings(self):
-        lines = [f"save {RARE_SAVES}", "auto-aof-rewrite-percentage 0"]
+        lines = [f"save {RARE_SAVES}", "auto-aof-rewrite-percentage 0", "enable-debug-command yes"]
         if any(each.startswith("rewrite") for each in self.rounds):
             lines.append("appendonly yes")
         if self.evicts:  # the counter has no TTL, so it must stay
@@ -170,6 +170,7 @@ class Run:
     def _check_data(self):
         self.check_keys()
         self.server.wait_for_replica()
+        self.server.check_replica()
         if self._is_empty():
             wait_until(
                 lambda: self.used_mb() <= self.empty_mb + KEPT_MB_MAX,

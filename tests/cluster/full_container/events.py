@@ -2,8 +2,10 @@
 
 import time
 from contextlib import contextmanager
+from itertools import chain
 
-from tests.cluster.full_container.servers import PATIENCE_S, info
+from tests.cluster.full_container.servers import PATIENCE_S, PEER, connect, info
+from tests.support.redis_files import redis_on
 from tests.support.waiting import wait_until
 
 RARE_SAVES = "3600 1"  # so that only an event begins a save, and a stop saves
@@ -32,6 +34,16 @@ def _writing(run, begin, counter, status):
     found = run.client.info("persistence")
     assert found[status] == "ok", f"{status} is {found[status]}"
     assert found[counter] > before, f"the save has ended, and {counter} has not grown"
+    if counter == "rdb_saves":
+        _check_dump(run)
+
+
+def _check_dump(run):
+    """Redis must load it. It holds an earlier moment, so each value need only be one that was written."""
+    with redis_on(run.server.directory / "dump.rdb", PEER) as port, connect(port) as client:
+        for keys in run.data:
+            for value in chain.from_iterable(keys.found(client)):
+                assert value == keys.value(int(value[:8]), int(value[8:12])), "the dump has a damaged value"
 
 
 def bgsave(run):

@@ -10,6 +10,7 @@ from itertools import chain
 from redis import OutOfMemoryError, ResponseError
 from redis.exceptions import ExecAbortError
 
+from chaos.launching import PING, answers
 from tests.cluster.full_container.data import MB, TTL_S
 from tests.cluster.full_container.servers import PATIENCE_S
 from tests.support.protocol import request
@@ -35,6 +36,7 @@ BY_PATTERN = """
 for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call(ARGV[2], key, unpack(ARGV, 3)) end
 """
 PUBLISH = "for _ = 1, ARGV[1] do redis.call('PUBLISH', 'news', ARGV[2]) end"
+WORKERS_MIN = 1000
 
 
 def _reply(connection):
@@ -63,6 +65,7 @@ def _exchange(run, steps):
 def pipeline(run, steps):
     for (keys, elements, version), reply in _exchange(run, steps):
         if isinstance(reply, ResponseError):
+            assert version, f"a command that adds nothing was refused: {reply}"
             run.refusals["in a pipeline"] += 1
         else:
             keys.note(elements, version)
@@ -71,7 +74,9 @@ def pipeline(run, steps):
 def transaction(run, steps):
     _, *queued, (_, replies) = _exchange(run, chain([([b"MULTI"], None)], steps, [([b"EXEC"], None)]))
     if isinstance(replies, ResponseError):
+        assert any(isinstance(each, OutOfMemoryError) for _, each in queued) or "OOM" in str(replies), replies
         run.refusals["a transaction"] += 1
+        _check_unchanged(run, replies)
         return
     for ((keys, elements, version), _), reply in zip(queued, replies, strict=True):
         assert not isinstance(reply, ResponseError), f"a transaction has run in part: {reply}"
@@ -148,34 +153,45 @@ def flush(run):
 def publish_by_script(run):
     message_bytes = run.chance.choice((1000, 100_000))
     with subscribers(run, count=1):
-        completes(run, "EVAL", PUBLISH, 0, 200 * MB // message_bytes, bytes(message_bytes))
+        run.client.eval(PUBLISH, 0, 200 * MB // message_bytes, bytes(message_bytes))
 
 
 @contextmanager
-def _unread(run, count, data):
+def _unread(run, count, data, sockets=None):
     """Connections that send this, and never read. Yields a function that counts those with an answer."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    answers = select.poll()
+    replies = select.poll()
     with ExitStack() as stack:
         for _ in range(count):
             sock = stack.enter_context(socket.socket())
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             sock.connect(("127.0.0.1", run.server.port))
             sock.sendall(data)
-            answers.register(sock, select.POLLIN)
-        yield lambda: len(answers.poll(0))
+            replies.register(sock, select.POLLIN)
+            if sockets is not None:
+                sockets.append(sock)
+        yield lambda: len(replies.poll(0))
 
 
 @contextmanager
 def blocked(run):
     count = run.chance.choice((2000, 5000, 9900))
-    with _unread(run, count, b"BRPOP jobs 0\r\n") as answered:
+    with _unread(run, count, b"BRPOP jobs 0\r\n", sockets := []) as answered:
         wait_until(
             lambda: run.client.info("clients")["blocked_clients"] + answered() >= count,
             f"each of {count} workers waits or is refused",
             within_s=PATIENCE_S,
         )
-        run.refusals["workers"] += answered()
+        refused = answered()
+        assert count - refused >= WORKERS_MIN, f"only {count - refused} of {count} workers were accepted"
+        run.refusals["workers"] += refused
+
+        if refused:  # the round needs connections too
+            for each in sockets[WORKERS_MIN:]:
+                each.close()
+            wait_until(
+                lambda: answers(run.server.port, PING, b"+PONG"), "clients get in", within_s=PATIENCE_S
+            )
         yield
 
 

@@ -3,10 +3,10 @@
 import re
 import signal
 import subprocess
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from redis import Redis
+from redis import OutOfMemoryError, Redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -97,6 +97,13 @@ class DropIn(Server):
 
         wait_until(has_caught_up, "the replica catches up", within_s=PATIENCE_S)
 
+    def check_replica(self):
+        def digests():
+            with connect(self.node_ports[0]) as first, connect(self.node_ports[1]) as second:
+                return {node.execute_command("DEBUG", "DIGEST") for node in (first, second)}
+
+        wait_until(lambda: len(digests()) == 1, "the replica has the primary's data")
+
     def begin_full_sync(self):
         """Holds the replica until the primary's backlog has moved past it. Returns the replica's port."""
         primary, replica = self.nodes()
@@ -106,7 +113,8 @@ class DropIn(Server):
             node.client_kill_filter(_type="replica")
             offset = node.info()["master_repl_offset"]
             while node.info()["repl_backlog_first_byte_offset"] <= offset + 1:
-                client.set("padding", bytes(200_000))
+                with suppress(OutOfMemoryError):  # the last job may have left little room for a moment
+                    client.set("padding", bytes(200_000))
             self.signal(replica, signal.SIGCONT)
             wait_until(lambda: node.info()["sync_full"] > syncs, "a full sync begins")
         return replica
@@ -153,6 +161,9 @@ class Peer(Server):
         self.process.kill_and_wait()
 
     def wait_for_replica(self):
+        pass
+
+    def check_replica(self):
         pass
 
     @contextmanager
