@@ -42,7 +42,7 @@ EXPORTER: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    sizes_mb: tuple[int, ...] = (100, 1000)
+    sizes_mb: tuple[int, ...] = (400, 1000)
     connections: tuple[int, ...] = (1, 50)
     phase_s: float = 4.0
     idle_clients: int = 500
