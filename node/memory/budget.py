@@ -131,8 +131,8 @@ class Limits:
         window: the backlog, and one snapshot's old values. A power of two, so that it seldom changes.
         scripts: all of Lua.
         queries: all running queries.
-        second_copy: whether a full sync has room beside the old data. Never in a shared container, where
-            the primary would reach its ceiling before the replica does.
+        second_copy: whether a full sync has room beside the old data. In a shared container it must leave
+            as much free, or the primary would reach its ceiling before the replica does.
         growth_step: check again when the process has grown by this much.
     """
 
@@ -185,6 +185,7 @@ class Budget:
         self._tidy_waste_bytes = 0  # the lowest waste since the last finished compaction
         self._data_bytes = limit_bytes  # the last ceiling
         self._evicted_bytes = 0
+        self._blameless_count = 0  # the connections when the reserve was last untouched
 
         # Guests may use half of the reserve, and the shares that keys leave free.
         lent_bytes = self.share_bytes // 2 + (0 if has_maxmemory else 2 * self.share_bytes)
@@ -212,6 +213,9 @@ class Budget:
         if self.node_count == 1:
             return 0
         return usage.data * min(self.node_count, LEFT_FREE_PARTS_MAX) // PARTS
+
+    def is_near_mark(self, total_bytes: int) -> bool:
+        return total_bytes > self._mark_bytes - self.share_bytes // 4
 
     def at_brink(self, usage: Usage) -> bool:
         return usage.total >= self._brink_bytes
@@ -294,15 +298,22 @@ class Budget:
         ):  # evicted keys count as waste until compaction; a lower ceiling would evict twice for one shortage
             data = max(data, min(self._data_bytes, usage.data))
         self._data_bytes = data = max(data, self.data_bytes_min)
+
+        # A script that has begun may pass the ceiling, and each retry would pass it further.
+        heap_room = self.heap_room_bytes(usage)
+        if usage.data > data + share // 2:
+            heap_room = min(heap_room, self._copy_room_bytes(usage))
+
         window = max(share, usage.replication + room)
+        copy_room = room + usage.fragmentation + borrowed if self.node_count == 1 else free // self.node_count
         return Limits(
             data=data,
-            heap_room=self.heap_room_bytes(usage),
+            heap_room=heap_room,
             request=max(share // 2, room),
             window=1 << window.bit_length() - 1,
             scripts=self.script_bytes(usage),
             queries=self.query_bytes(usage),
-            second_copy=self.node_count == 1 and usage.data <= room + usage.fragmentation + borrowed,
+            second_copy=usage.data <= copy_room,
             growth_step=min(max(room // 8 // self.node_count, share // 32, STEP_BYTES_MIN), STEP_BYTES_MAX),
         )
 
@@ -312,15 +323,19 @@ class Budget:
         return max(room, self.data_bytes_min - usage.data - usage.fragmentation)
 
     def connections_max(self, usage: Usage, count: int, *, is_refusing: bool = False) -> int:
-        """How many connections a process may have that has `count`. A few are not what fills the memory.
+        """How many connections a process may have that has `count`.
 
-        They may take half of the reserve, so a cache has the time to evict keys for them.
+        They may take half of the reserve, so a cache has the time to evict keys for them. If something else
+        has taken that, a few more than before still get in.
 
         Args:
             is_refusing: it then waits for more room. After each connection that a node accepts, a router
                 tries again for a while, so a crowd would wait minutes for its errors.
         """
-        few = self.share_bytes // 4 // CONNECTION_BYTES
+        if usage.total <= self._mark_bytes:
+            self._blameless_count = count
+
+        few = self._blameless_count + self.share_bytes // 4 // CONNECTION_BYTES
         room = self.limit_bytes - self.share_bytes // 2 - usage.total
         has_room = room >= (self.share_bytes // 8 if is_refusing else CONNECTION_BYTES)
         return max(count + room // CONNECTION_BYTES, few) if has_room else few
@@ -328,6 +343,18 @@ class Budget:
     def script_bytes(self, usage: Usage) -> int:
         """The limit of all of Lua."""
         return max(self.share_bytes // 2, usage.scripts + max(0, self._mark_bytes - usage.total))
+
+    def script_heap_room_bytes(self, usage: Usage, stored_bytes: int) -> int:
+        """Like `heap_room_bytes`, for a script that has added so much."""
+        room = self.heap_room_bytes(usage)
+        return min(room, self._copy_room_bytes(usage)) if stored_bytes > NEAR_BYTES else room
+
+    def _copy_room_bytes(self, usage: Usage) -> int:
+        """How much data may be added, so that a local replica can still load it all."""
+        if not self.local_replica_count:
+            return self.limit_bytes
+        lasting_bytes = usage.total - usage.clients - usage.replication - usage.snapshots - usage.scripts
+        return (self._mark_bytes - self.share_bytes // 2 - lasting_bytes) // (1 + self.local_replica_count)
 
     def after_script(self, usage: Usage, stored_bytes: int, given_bytes: int) -> Usage:
         """The usage once the local replicas have applied a script's writes.
@@ -337,6 +364,12 @@ class Budget:
             given_bytes: the arguments of its next command, which the backlog will hold.
         """
         return usage._replace(outside=usage.outside + self.local_replica_count * stored_bytes + given_bytes)
+
+    def crowds_script(self, usage: Usage) -> bool:
+        """Whether a running script will soon need the memory of values that it or others have replaced."""
+        return (
+            self.is_near_mark(usage.total) and usage.snapshots + usage.fragmentation > self.share_bytes // 4
+        )
 
     def keeps_stream(self, usage: Usage, stream_bytes: int) -> bool:
         """Whether a script's effects may still go to its readers. If not, they start anew and it can finish.

@@ -10,7 +10,7 @@ import logging
 import os
 import resource
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 
@@ -26,15 +26,17 @@ from node.engine.requests.queries import QUERIES
 from node.engine.scripts.lua_redis import note_lua_size
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
-from node.memory.budget import Budget, Limits, Step, Usage
+from node.memory.budget import NEAR_BYTES, Budget, Limits, Step, Usage
 from node.memory.cgroup import Cgroup, CgroupLimit
 from node.memory.guests import ROOM_BYTES, ROOM_PARTS_MIN, Guests
 from node.memory.limits import clients_limit_bytes
+from node.memory.local_copies import LocalCopies
 from node.memory.machine import MachineLimit
 from node.memory.malloc_leftovers import Leftovers
 from node.memory.sockets import count_sockets, processes_beside
 from node.memory.usage import measure
 from node.namespaces.statistics import unprotected_bytes
+from node.replication.source import SyncStage
 from node.snapshots.paced_snapshot import open_snapshots
 
 if TYPE_CHECKING:
@@ -81,6 +83,7 @@ class MemoryKeeper:
         self._statm = -1  # kept open during `run`, because clients may use up all descriptors
         self._usage = Usage()
         self._guests = Guests()
+        self._copies = LocalCopies()
         self._leftovers = Leftovers(0)
         self._evicted_count = 0  # at the last check
         self._expected_outside_bytes = 0  # while a child process may still grow
@@ -88,6 +91,7 @@ class MemoryKeeper:
         self._is_due = True  # a changed parameter has not been applied to the engine yet
         self._pause, self._planned_beat_ms = trio.CancelScope(), 0  # the sleep of `run`, and its length
         self._next_trim_s = 0.0
+        self._tidy_bytes = 0  # the fragmentation that the last compaction within a request has left
         self._purge_count = (
             0  # of the compactor's purges that the budget has been told about, or has no use for
         )
@@ -141,8 +145,7 @@ class MemoryKeeper:
                 self._lift_limits()
             return
 
-        self._count_local_replicas(budget)
-        usage = self._measure()
+        usage = self._measure_with_copies(budget)
         taken: set[Step] = set()
         loading = self._replication is not None and self._replication.replicator.fills_memory
         compactor, has_returned_pages = self._engine.compactor, False
@@ -151,7 +154,7 @@ class MemoryKeeper:
             taken.add(step)
             self._engine.event_counts[f"memory_limit_{step.value}"] += 1
             has_returned_pages |= self._take(step, wanted_bytes, budget, usage) and step is Step.RETURN_PAGES
-            usage = self._measure()
+            usage = self._measure_with_copies(budget)
             # Most purges outlast a check, and end in the background.
             if has_returned_pages and compactor.purge_count != self._purge_count:
                 self._purge_count = compactor.purge_count
@@ -160,7 +163,7 @@ class MemoryKeeper:
             Step.RETURN_PAGES not in taken
         ):  # by the next shortage, a purge that has ended says nothing about the waste
             self._purge_count = compactor.purge_count
-        self._usage = usage
+        self._usage, self._tidy_bytes = usage, min(self._tidy_bytes, usage.fragmentation)
         limit_resident(self._statm, budget.resident_bytes_max(usage))
         self._report_evictions(budget, usage)
         self._limit_connections(budget, usage)
@@ -193,10 +196,28 @@ class MemoryKeeper:
     def _process_bytes(self) -> int:
         return measure(self._pump, self._resident_bytes()[0]).process
 
-    def _count_local_replicas(self, budget: Budget) -> None:
+    def _measure_with_copies(self, budget: Budget) -> Usage:
+        """Like `_measure`, between requests. A primary's usage includes what its local replicas lack."""
+        usage, replication = self._measure(), self._replication
+        if replication is None or self._node_count == 1:
+            return usage
+
+        if replication.is_replica:  # it learns the same, in case it is promoted
+            known_count, whole_count = 1, self._copies.count * replication.in_sync
+        else:
+            stages = [each.stage for each in replication.feeder.source.attached() if each.member_id]
+            known_count, whole_count = len(stages), stages.count(SyncStage.ONLINE)
+        known_count = min(known_count, self._node_count - 1)
+        self._copies.note(usage, budget.guest_bytes, known_count=known_count, whole_count=whole_count)
+
+        budget.local_replica_count = 0 if replication.is_replica else self._copies.count
+        return usage if replication.is_replica else self._copies.with_their_room(usage, budget.guest_bytes)
+
+    def _count_new_replicas(self, budget: Budget) -> None:
+        """For a request, because one may have attached since the last check."""
         if self._replication is not None:
-            replica_count = len(self._replication.feeder.source.replicas)
-            budget.local_replica_count = min(replica_count, self._node_count - 1)
+            replica_count = min(len(self._replication.feeder.source.replicas), self._node_count - 1)
+            budget.local_replica_count = max(budget.local_replica_count, replica_count)
 
     def _report_evictions(self, budget: Budget, usage: Usage) -> None:
         """Takes all keys to have the same size. Evictions for a shortage do not count."""
@@ -319,7 +340,8 @@ class MemoryKeeper:
         except OSError as error:
             log.debug("cannot read the memory limit: %s", error)
             return self._auto_limit
-        return cgroup if cgroup and cgroup.limit_bytes <= machine.total_bytes else machine
+        is_larger = cgroup is None or (machine is not None and cgroup.limit_bytes > machine.total_bytes)
+        return machine if is_larger else cgroup
 
     def _count_nodes(self) -> int:
         """The nodes that have the limit in common."""
@@ -338,13 +360,16 @@ class MemoryKeeper:
         config, before = self._config, self.budget
         self._auto_limit = found = self._read_limit()
         limit_bytes = found.limit_bytes if found else max(0, config.integer("memory-limit"))
-        self._node_count = self._count_nodes()
+        if (node_count := self._count_nodes()) != self._node_count:
+            self._node_count, self._copies = node_count, LocalCopies()
         self._find_processes()
         self.budget = None
         if limit_bytes:
+            # On a machine, the kernel's part takes the place of the shares that keys would leave free.
+            may_fill = self._replication is None or isinstance(found, MachineLimit)
             self.budget = Budget(
                 limit_bytes,
-                has_maxmemory=config.integer("maxmemory") > 0 or self._replication is None,
+                has_maxmemory=config.integer("maxmemory") > 0 or may_fill,
                 backlog_bytes=config.integer("repl-backlog-size"),
                 node_count=self._node_count,
                 guest_room_bytes=self._guest_room_bytes(),
@@ -430,18 +455,23 @@ class MemoryKeeper:
         if step in (Step.CLOSE_CLIENTS, Step.CLOSE_PROTECTED_CLIENTS):
             self._pump.evict_clients(wanted_bytes, reason, protected=step is Step.CLOSE_PROTECTED_CLIENTS)
         elif step is Step.ABANDON_SNAPSHOTS:
-            self._warn("snapshots", f"{reason}: abandoning snapshots that hold {usage.snapshots} bytes")
-            for snapshot in open_snapshots(self._engine):
-                snapshot.abandon(f"{reason}, and too much was written during the snapshot")
+            self._abandon_snapshots(reason, usage)
         elif step is Step.DROP_REPLICAS and replication is not None:
             self._warn("replicas", f"{reason}: replicas that lag too far will need a full sync")
-            replication.cut_backlog(max(usage.replication - wanted_bytes, budget.share_bytes) // 2)
+            kept_bytes = max(usage.replication - wanted_bytes, budget.share_bytes) // 2
+            logged_bytes = 0 if budget.at_brink(usage) else self._engine.effects.log_lag_bytes
+            replication.cut_backlog(max(kept_bytes, logged_bytes))
         elif step is Step.ABANDON_LOAD and replication is not None:
             replication.replicator.abandon_sync(
                 f"it does not fit into memory-limit ({budget.limit_bytes} bytes)"
             )
         self._trim_malloc(hurry)
         return True
+
+    def _abandon_snapshots(self, reason: str, usage: Usage) -> None:
+        for snapshot in open_snapshots(self._engine):
+            self._warn("snapshots", f"{reason}: abandoning snapshots that hold {usage.snapshots} bytes")
+            snapshot.abandon(f"{reason}, and too much was written during the snapshot")
 
     def _trim_malloc(self, hurry: bool) -> bool:
         began_s = time.monotonic()
@@ -463,20 +493,60 @@ class MemoryKeeper:
         if (budget := self.budget) is None or self._replication is None:
             return True
 
-        self._count_local_replicas(budget)  # one may have attached since the last check
-        evictor, effects = self._engine.evictor, self._engine.effects
-        usage = budget.after_script(self._measure(), stored_bytes, given_bytes)
+        self._count_new_replicas(budget)
+        usage = self._measure_in_script(budget, stored_bytes, given_bytes)
         keeps_stream = budget.keeps_stream(usage, stream_bytes)
         if not keeps_stream:
-            self._warn("replicas", "memory-limit leaves no room for a script's effects: replicas sync anew")
-            effects.reset(effects.offset + 1)
-            effects.resize(self._replication.settings.backlog_bytes)
-            self._trim_malloc(hurry=True)
-            usage = budget.after_script(self._measure(), stored_bytes, given_bytes)
+            self._give_up_stream(budget, self._replication)
+            usage = self._measure_in_script(budget, stored_bytes, given_bytes)
+        if budget.crowds_script(usage):
+            self._give_up_old_values(usage)
+            usage = self._measure_in_script(budget, stored_bytes, given_bytes)
 
-        evictor.set_ceiling(evictor.ceiling_bytes, budget.heap_room_bytes(usage))
+        evictor, effects = self._engine.evictor, self._engine.effects
+        evictor.set_ceiling(evictor.ceiling_bytes, budget.script_heap_room_bytes(usage, stored_bytes))
         self._limit_scripts(budget.script_bytes(usage))
+        if effects.log_lag_bytes:  # the log takes nothing before the script ends, and a gap could lose writes
+            effects.limit_growth(budget.limit_bytes)
         return keeps_stream
+
+    def _measure_in_script(self, budget: Budget, stored_bytes: int, given_bytes: int) -> Usage:
+        usage = self._measure()
+        if budget.local_replica_count and not self._copies.are_whole:
+            return budget.after_script(
+                self._copies.with_their_room(usage, budget.guest_bytes), 0, given_bytes
+            )
+
+        grown_bytes = max(0, usage.data - self._usage.data)  # replicas also free what the script has deleted
+        return budget.after_script(usage, min(stored_bytes, grown_bytes), given_bytes)
+
+    def _give_up_old_values(self, usage: Usage) -> None:
+        if usage.snapshots > NEAR_BYTES:
+            self._abandon_snapshots("a script needs the memory", usage)
+        while self._engine.keyspace.free_some(SLICE_ELEMENTS):
+            continue
+        self._engine.keyspace.trim()
+        self._trim_malloc(hurry=True)
+
+    def _give_up_stream(self, budget: Budget, replication: ReplicationManager) -> None:
+        replication.feeder.drop_replicas("memory-limit leaves no room for the effects of a script")
+        replication.cut_backlog(self._engine.effects.log_lag_bytes)
+        if not self._fits(lambda total: total < budget.limit_bytes - budget.share_bytes // 2):
+            replication.cut_backlog(0)
+            self._trim_malloc(hurry=True)
+
+    def tidy_in_steps(self) -> Iterator[None]:
+        """Compacts in the middle of a long request, if it has left so much waste that memory is short."""
+        budget, compactor = self.budget, self._engine.compactor
+        if budget is None or not budget.is_near_mark(self._total_bytes()):
+            return
+
+        waste_bytes = self._measure().fragmentation
+        self._tidy_bytes = min(self._tidy_bytes, waste_bytes)
+        if waste_bytes - self._tidy_bytes > budget.share_bytes // 2:
+            while self._engine.keyspace.free_some(SLICE_ELEMENTS) or compactor.purge_some():
+                yield
+            self._tidy_bytes = self._measure().fragmentation
 
     def may_hold(self, held_bytes: int, coming_bytes: int) -> bool:
         """See Budget.may_hold."""
@@ -490,7 +560,7 @@ class MemoryKeeper:
         """See Budget.may_store."""
         if (budget := self.budget) is None:
             return True
-        self._count_local_replicas(budget)
+        self._count_new_replicas(budget)
         return self._fits(lambda total: budget.may_store(total, size_bytes))
 
     def may_forward(self, held_bytes: int, encoded_bytes: int) -> bool:
@@ -523,6 +593,7 @@ class MemoryKeeper:
         evictor = self._engine.evictor
         evictor.set_ceiling(limits.data, limits.heap_room)
         self._replication.limit_memory(limits.window, second_copy=limits.second_copy)
+        self._engine.effects.limit_growth(self._replication.settings.window_bytes)  # after a script
         if limits.data == evictor.limit_bytes <= usage.data:
             if self._replication.is_replica:
                 effect = "a replica can neither evict nor refuse, so give it as much memory as its primary"

@@ -18,8 +18,13 @@ class MachineLimit:
     meminfo: Path
 
     @classmethod
-    def read(cls, meminfo: Path = MEMINFO) -> Self:
-        return cls(_field_bytes(meminfo.read_bytes(), b"MemTotal"), meminfo)
+    def read(cls, meminfo: Path = MEMINFO) -> Self | None:
+        """None if a sandbox hides the figures, as systemd's ProcSubset=pid does."""
+        try:
+            total_bytes = _field_bytes(meminfo.read_bytes(), b"MemTotal")
+        except (FileNotFoundError, PermissionError):
+            return None
+        return cls(total_bytes, meminfo) if total_bytes else None
 
     @property
     def limit_bytes(self) -> int:

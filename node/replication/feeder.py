@@ -595,6 +595,13 @@ class Feeder:
             log.warning("replica %s dropped: %s", session.address, text)
             self._pump.close(session, text)
 
+    def drop_replicas(self, text: str) -> None:
+        """Closes all links, and keeps no backlog for them."""
+        for replica in list(self.source.attached()):
+            self._drop(replica.session_id, ReplicaEvent.OVERRUN, text)
+        self._absent.clear()
+        self._engine.effects.keep_for_feeds(None)
+
     def _drop_overrun(self, replica: Replica) -> None:
         self._engine.event_counts["replicas_over_limit"] += 1
         text = (

@@ -73,6 +73,49 @@ def test_a_script_deletes_keys_whose_names_are_most_of_the_data(drop_in):
         assert drop_in.client.dbsize() == 1
 
 
+def test_a_script_that_overwrites_most_keys_leaves_no_gap_in_the_log(drop_in):
+    drop_in.up += " --set appendonly=yes --set appendfsync=always --set auto-aof-rewrite-percentage=0"
+    overwriting = "for n = 0, 7999 do redis.call('SET', ':' .. n, ARGV[1]) end"
+    with surviving(drop_in, 512), redis.Redis(port=drop_in.node_ports[0]) as node:
+        fill_up(drop_in, 10_000, count_max=12_000)
+        rewrites = node.info("persistence")["aof_rewrites"]
+
+        drop_in.client.eval(overwriting, 0, bytes(10_000))
+        drop_in.client.set("later", 1)
+
+        found = node.info("persistence")
+        assert (found["aof_rewrites"], found["aof_rewrite_in_progress"]) == (rewrites, 0)
+
+
+@pytest.mark.parametrize("form", ["transaction", "script"])
+def test_all_keys_get_a_ttl_and_so_a_larger_block(drop_in, form):
+    with surviving(drop_in, 512), redis.Redis(port=drop_in.node_ports[0]) as node:
+        keys = [f"small:{number}" for number in range(fill_up(drop_in, 430, "small", 230_000))]
+        random.Random(0).shuffle(keys)
+        transaction = drop_in.client.pipeline()
+        if form == "script":
+            transaction.eval(BY_PATTERN.replace("'DEL', key", "'EXPIRE', key, 9999"), 0)
+        else:
+            for key in keys:
+                transaction.expire(key, 9999)
+
+        transaction.execute()
+        assert node.info("keyspace")["db0"]["expires"] == len(keys)
+
+
+def test_a_script_that_fills_the_container_leaves_room_for_the_replica(drop_in):
+    filling = "for n = 1, 1e9 do redis.call('SET', ARGV[1] .. n, string.rep('x', 1000)) end"
+    with surviving(drop_in, 512):
+        fill_up(drop_in, 1000, count_max=100_000)
+        for attempt in range(8):
+            with pytest.raises(redis.OutOfMemoryError):
+                drop_in.client.eval(f"redis.call('DEL', 'other') {filling}", 0, f"{attempt}:")
+        fill_up(drop_in, 1000, "later")
+
+        with redis.Redis(port=drop_in.node_ports[1]) as replica:
+            assert replica.info("keyspace")["db0"]["keys"] == drop_in.client.dbsize()
+
+
 @pytest.mark.parametrize("form", ["transaction", "script", "command"])
 def test_all_keys_are_deleted_beside_a_save(drop_in, form):
     with surviving(drop_in, 512), redis.Redis(port=drop_in.node_ports[0]) as node:
@@ -164,7 +207,8 @@ def test_the_workers_without_room_are_refused(drop_in, workers, are_connected):
 
         refusals = refusals_of(drop_in, workers)
 
-        assert {each[:34] for each in refusals} == {b"-ERR max number of clients reached"}
+        # The router closes a worker whose node has taken no connection for router-timeout-ms.
+        assert {each[:34] for each in refusals if each} == {b"-ERR max number of clients reached"}
         assert len(workers) - len(refusals) > 1000
         assert drop_in.client.dbsize() == 1 + key_count
 
@@ -191,6 +235,20 @@ def test_a_full_cache_evicts_keys_for_its_workers(drop_in, workers, replica_coun
         drop_in.client.lpush("jobs", *["job"] * len(workers))
         wait_until(lambda: all(map(answer_of, workers)), "each worker has a job")
         assert set(map(answer_of, workers)) == {b"*2\r\n$4\r\njobs\r\n$3\r\njob\r\n"}
+
+
+def test_workers_that_leave_before_their_turn_take_no_job(drop_in, workers):
+    with surviving(drop_in, 512):
+        workers += connect(drop_in, 3000)
+        for worker in workers:
+            worker.sendall(b"BRPOP jobs 0\r\n")
+        for worker in workers:
+            worker.close()
+        # It queues behind them, so its turn comes after all of theirs.
+        assert drop_in.client.brpop(["other"], 0.1) is None
+        with redis.Redis(port=drop_in.node_ports[0]) as node:
+            wait_until(lambda: not node.info("clients")["blocked_clients"], "no worker waits")
+            assert node.info("commandstats")["cmdstat_brpop"]["calls"] < 1500
 
 
 # --- long transactions ------------------------------------------------------------------------------------
@@ -226,13 +284,11 @@ def test_a_full_drop_in_refuses_a_long_transaction_of_writes(drop_in, count):
 # --- a script's messages ----------------------------------------------------------------------------------
 
 PUBLISHING = """
-local filling, count = string.rep('x', 10000), 0
-while count < tonumber(ARGV[1]) do
-    local reply = redis.pcall('PUBLISH', 'news', count .. ' ' .. filling)
-    if type(reply) == 'table' then return {count, reply.err} end
-    count = count + 1
+local filling = string.rep('x', 10000)
+for number = 0, ARGV[1] - 1 do
+    redis.call('PUBLISH', 'news', number .. ' ' .. filling)
+    redis.call('INCR', 'published')
 end
-return {count, ''}
 """
 
 
@@ -247,7 +303,7 @@ def heard_until_end(subscriber):
 
 
 @pytest.mark.parametrize("listens_at", [(), ("proxy",), ("replica",), ("proxy", "primary", "replica")])
-def test_a_script_is_stopped_before_its_messages_fill_the_container(drop_in, listens_at):
+def test_a_script_completes_though_its_messages_would_fill_the_container(drop_in, listens_at):
     ports = dict(zip(("primary", "replica"), drop_in.node_ports, strict=True))
     ports["proxy"] = drop_in.client.get_connection_kwargs()["port"]
     with surviving(drop_in, 512), ExitStack() as stack:
@@ -260,10 +316,10 @@ def test_a_script_is_stopped_before_its_messages_fill_the_container(drop_in, lis
             each.send_command("SUBSCRIBE", "news")
             each.read_response()
 
-        count, error = drop_in.client.eval(PUBLISHING, 0, 60_000)
+        drop_in.client.eval(PUBLISHING, 0, 60_000)
         drop_in.client.publish("news", "end")
 
-        assert count > 2000
-        assert error.startswith(b"OOM ")
-        for numbers, was_closed in map(heard_until_end, subscribers):
-            assert numbers == list(range(len(numbers) if was_closed else count))
+        assert drop_in.client.get("published") == b"60000"
+        for place, (numbers, was_closed) in zip(listens_at, map(heard_until_end, subscribers), strict=True):
+            assert numbers == sorted(set(numbers))
+            assert place == "replica" or numbers == list(range(len(numbers) if was_closed else 60_000))

@@ -3,7 +3,8 @@
 A pass marks the emptiest arenas (memory/moves.pyx), then visits every key, every structure and every search index. Each
 owner moves its blocks out of marked arenas and updates its own pointers. The emptied arenas go back to the system.
 
-Blocks move only between commands. Anything that outlives a command must pin what it points to, or hold no pointers:
+Blocks move only between commands, also those of a transaction or script. Anything that outlives a command must pin what it points
+to, or hold no pointers:
 
     replies, arguments, JSON in steps     pin a Value
     snapshots                             pin the head of a structure, and the chunks, nodes and groups that they still need

@@ -9,6 +9,9 @@ cdef struct Written:
 
 cdef Written written
 
+# Call it between the commands of one request, with the heap's size. It compacts if their waste would fill the memory.
+cdef int tidy_if_crowded(int64_t heap_bytes) except -1
+
 
 cdef inline void forget_written() noexcept:
     written.stored_bytes = written.stream_bytes = written.reviewed_bytes = 0

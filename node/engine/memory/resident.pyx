@@ -9,12 +9,18 @@ from libc.stdint cimport int64_t
 from libc.stdlib cimport strtoll
 from posix.unistd cimport pread
 
+from node.engine.memory.checkpoints cimport checkpoint_quietly
+
 import resource
 
 from node.engine.memory.buf import COPIED_BYTES_MAX, set_memory_scarce
 
 cdef int64_t PAGE_BYTES = resource.getpagesize()
 
+cdef int64_t REVIEW_STEP_BYTES = 1 << 20
+cdef int64_t TIDY_STEP_WORK = 1 << 20  # for the checkpoints; a step takes about 0.1 ms
+
+cdef int64_t reviewed_heap_bytes = 0
 cdef int statm = -1
 cdef int64_t bytes_max = 0
 cdef int64_t last_bytes = 0
@@ -45,6 +51,19 @@ def may_store(int64_t size_bytes):
 def may_forward(int64_t held_bytes, int64_t encoded_bytes):
     """Whether a router may keep a transaction that takes `held_bytes` in its queue, and `encoded_bytes` as a request."""
     return keeper is None or keeper.may_forward(held_bytes, encoded_bytes)
+
+
+# A key that gets a TTL moves to a larger block. One transaction can do that to all keys, and leave their old blocks unused.
+cdef int tidy_if_crowded(int64_t heap_bytes) except -1:
+    global reviewed_heap_bytes
+    reviewed_heap_bytes = min(reviewed_heap_bytes, heap_bytes)
+    if keeper is None or heap_bytes - reviewed_heap_bytes < REVIEW_STEP_BYTES:
+        return 0
+
+    reviewed_heap_bytes = heap_bytes
+    for _ in keeper.tidy_in_steps():
+        checkpoint_quietly(TIDY_STEP_WORK)
+    return 0
 
 
 def limit_resident(int statm_fd, int64_t limit_bytes):

@@ -363,7 +363,7 @@ cdef class Call(HeldReplies):
         cdef bint applying = self.keyspace.applying
         cdef Py_ssize_t unread_bytes = self.out.used_bytes + self.pinned_bytes
         cdef uint64_t begun_ticks = 0, ticks = 0
-        if engine.moves_blocks and not self.running_script_or_multi:
+        if engine.moves_blocks:
             engine.compactor.between_commands()
         if engine.compresses_all:
             self.keyspace.compressor.compress_all()

@@ -27,6 +27,7 @@ from node.engine.data.keyspace cimport Key
 from node.engine.memory.buf cimport buf_append, buf_free
 from node.engine.memory.checkpoints cimport begin_work, checkpoint_quietly, end_work
 from node.engine.memory.entry cimport TYPE_STRING, Entry, entry_type
+from node.engine.memory.resident cimport tidy_if_crowded
 from node.engine.requests.call cimport Call
 from node.engine.requests.registry cimport FLAG_NOSCRIPT, Command
 from node.engine.requests.resp cimport PARSE_DONE, PARSE_EMPTY, Parser, ParserLimits, parser_free, parser_restart, parser_step
@@ -221,6 +222,7 @@ cdef int _apply_piece(Applied applied, Call call, bytes piece) except -1:
             found = call.engine.registry.find(call.argv[0])
             call.dispatch(None if found == NULL else <Command> <PyObject *> found)
             checkpoint_quietly(COMMAND_WORK)
+            tidy_if_crowded(call.keyspace.store.heap.held_bytes)
     finally:
         call.argv, call.argc = NULL, 0
         parser_free(&parser)

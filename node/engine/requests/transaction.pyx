@@ -9,7 +9,7 @@ from node.engine.data.hashes cimport hash_count, hash_members
 from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.memory.checkpoints cimport checkpoint_quietly, progress
 from node.engine.memory.entry cimport ENCODING_OBJECT, TYPE_HASH, Entry, entry_encoding, entry_type
-from node.engine.memory.resident cimport forget_written
+from node.engine.memory.resident cimport forget_written, tidy_if_crowded
 from node.engine.requests.call cimport EFFECTS_OPEN, EFFECTS_PENDING, EFFECTS_SINGLE, Call
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.queued cimport UNPACKED_COUNT, packed_if_small, words_of
@@ -103,6 +103,7 @@ cdef class Transaction:
             while self.queued:
                 words = words_of(self.queued.pop())
                 checkpoint_quietly(COMMAND_WORK)
+                tidy_if_crowded(call.keyspace.store.heap.held_bytes)
                 mark = call.out.used_bytes
                 try:
                     call.run_arguments(words)

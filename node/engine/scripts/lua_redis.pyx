@@ -13,7 +13,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcpy, strlen
 
 from node.engine.memory.buf cimport buf_reserve
-from node.engine.memory.resident cimport forget_written, written
+from node.engine.memory.resident cimport forget_written, tidy_if_crowded, written
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.requests.frame cimport Frame
@@ -364,6 +364,7 @@ cdef int _run_within_budget(Frame frame, Span *argv, int argc, size_t lua_bytes)
     if not frame.wrote and not frame.caller.running_script_or_multi:
         forget_written()
 
+    tidy_if_crowded(_held_bytes(frame))
     for index in range(argc):
         given_bytes += argv[index].len_bytes
     if given_bytes >= REVIEW_STEP_BYTES or lua_bytes >= reviewed_lua_bytes + REVIEW_STEP_BYTES:

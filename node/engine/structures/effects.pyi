@@ -53,6 +53,10 @@ class Effects:
     def oldest_needed(self) -> int:
         """The oldest byte that some reader needs; `offset` when all have everything."""
 
+    @property
+    def log_lag_bytes(self) -> int:
+        """What the AOF has not taken yet; 0 if it is off, or has lost its place."""
+
     def append(self, database: int, args: list[bytes]) -> None:
         """Writes one command, preceded by SELECT when the database changes. Does nothing while inactive.
 

@@ -357,6 +357,10 @@ cdef class Effects:
     def oldest_needed(self):
         return self.offset if self.oldest > self.offset else self.oldest
 
+    @property
+    def log_lag_bytes(self):
+        return self.offset - self.needed[READER_LOG] if self.has(self.needed[READER_LOG]) else 0
+
     def append(self, int database, list args):
         cdef bytes value
         require_open()

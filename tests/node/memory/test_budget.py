@@ -72,6 +72,8 @@ def test_a_write_leaves_room_for_its_copies_in_the_same_container():
 
     budget.local_replica_count = 1
     assert budget.heap_room_bytes(usage) == whole_bytes // 2
+    assert budget.script_heap_room_bytes(Usage(keys=LIMIT - SHARE), 0) > 0
+    assert budget.script_heap_room_bytes(Usage(keys=LIMIT - SHARE * 3 // 2), 2 * MB) == 0
     assert budget.after_script(usage, 10 * MB, 4 * MB).outside == 14 * MB
 
 
@@ -96,7 +98,10 @@ def test_a_second_copy_needs_room():
     budget = Budget(LIMIT, has_maxmemory=True)
     assert budget.limits(Usage(keys=200 * MB, process=50 * MB)).second_copy
     assert not budget.limits(Usage(keys=230 * MB, process=50 * MB)).second_copy
-    assert not Budget(512 * MB, has_maxmemory=False, node_count=2).limits(Usage(keys=MB)).second_copy
+
+    shared = Budget(LIMIT, has_maxmemory=False, node_count=2)
+    assert shared.limits(Usage(keys=50 * MB, outside=200 * MB)).second_copy
+    assert not shared.limits(Usage(keys=100 * MB, outside=200 * MB)).second_copy
 
 
 @given(USAGES, st.booleans())
@@ -193,8 +198,8 @@ def test_a_transaction_counts_at_the_replicas_of_its_container():
 def test_connections_take_half_of_the_reserve_and_a_few_are_always_allowed():
     budget = Budget(LIMIT, has_maxmemory=True)
     assert budget.connections_max(Usage(keys=LIMIT - SHARE), 3000) == 4024
-    assert budget.connections_max(Usage(keys=LIMIT - SHARE // 2), 3000) == 512
-    assert budget.connections_max(Usage(keys=LIMIT), 3) == 512
+    assert budget.connections_max(Usage(keys=LIMIT - SHARE // 2), 4024) == 3512
+    assert budget.connections_max(Usage(keys=LIMIT), 3000) == 3512
 
 
 def test_a_process_that_refuses_connections_waits_for_more_than_a_little_room():

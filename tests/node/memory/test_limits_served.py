@@ -15,6 +15,7 @@ from bench.harness.servers import grapevine_kind, running
 from bench.memory_limit import MB, STALLS, confined, status_bytes, write
 from client.resp import encode_command
 from deploy.local.spawn import grapevine_argv
+from node.memory.machine import MachineLimit
 from tests.cluster.group import running_group
 from tests.support.waiting import wait_until
 
@@ -335,6 +336,10 @@ def test_a_command_in_the_container_of_a_full_node_evicts_nothing(tmp_path):
 
         assert str(server.port) in done.stdout, done.stderr
         assert client.integer(b"DBSIZE") == key_count > 100_000
+
+
+def test_a_sandbox_may_hide_the_machines_memory(tmp_path):
+    assert MachineLimit.read(tmp_path / "meminfo") is None
 
 
 def test_a_router_survives_a_reply_beyond_its_limit(servers):

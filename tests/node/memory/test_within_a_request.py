@@ -24,7 +24,7 @@ def engine():
     def fits(size_bytes, *_):
         return size_bytes < 2 * MB
 
-    review_with(SimpleNamespace(may_hold=fits, may_store=fits))
+    review_with(SimpleNamespace(may_hold=fits, may_store=fits, tidy_in_steps=tuple))
     yield node.engine
     review_with(None)
 

@@ -1,0 +1,44 @@
+"""Keeps the room of a primary's replicas in the same container while they are away. A core without I/O.
+
+A replica that restarts or loads a full sync holds little. If its primary took that memory, the replica could
+never hold the data again.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from node.memory.budget import Usage
+
+RISE_BYTES: Final = 128 << 10  # for each measurement, so that a passing buffer of a neighbour hardly counts
+
+
+@dataclass(slots=True)
+class LocalCopies:
+    """The other copies of one node's data. Make a new one when the container's nodes change.
+
+    Attributes:
+        count: the most that there have been.
+    """
+
+    count: int = 0
+    are_whole: bool = True
+    _rest_bytes: int | None = None  # of `Usage.outside` without copies and guests, while all were whole
+
+    def note(self, usage: Usage, guest_bytes: int, *, known_count: int, whole_count: int) -> None:
+        """Call it with each measurement. `known_count` includes the copies that are being made."""
+        self.count = max(self.count, known_count)
+        self.are_whole = whole_count >= self.count
+        if self.are_whole and self.count:
+            rest_bytes = usage.outside - guest_bytes - self.count * usage.data
+            if self._rest_bytes is not None:
+                rest_bytes = min(rest_bytes, self._rest_bytes + RISE_BYTES)
+            self._rest_bytes = rest_bytes
+
+    def with_their_room(self, usage: Usage, guest_bytes: int) -> Usage:
+        """The usage once all copies are whole."""
+        if self.are_whole:
+            return usage
+        needed_bytes = (self._rest_bytes or 0) + guest_bytes + self.count * usage.data
+        return usage._replace(outside=max(usage.outside, needed_bytes))
