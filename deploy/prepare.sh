@@ -23,8 +23,8 @@ fail() {
 }
 
 find_python() {
-    for candidate in ${PYTHON:+"$PYTHON"} python3 python3.14 python3.13 python3.12 python3.11; do
-        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1; then
+    for candidate in ${PYTHON:+"$PYTHON"} python3 python3.15; do
+        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 15))' >/dev/null 2>&1; then
             command -v "$candidate"
             return 0
         fi
@@ -102,20 +102,16 @@ import tomllib
 with open("pyproject.toml", "rb") as file:
     settings = tomllib.load(file)
 extras = settings["project"]["optional-dependencies"]
-extras["rare"] = extras["lz4"] + extras["stemming"]
-needed = [each for each in settings["project"]["dependencies"] if each.partition(";")[0] not in extras["rare"]]
-extras["run"] = settings["build-system"]["requires"] + needed + extras["examples"]
+extras["run"] = settings["build-system"]["requires"] + settings["project"]["dependencies"] + extras["examples"]
 for part in sys.argv[1:]:
     print(*extras[part], sep="\n")
 PY
 }
 
-# A cluster runs without these, so each gets a try of its own.
-install_rare() {
-    requirements rare | while read -r library; do
-        (pip_install --quiet --no-compile --prefer-binary "$library") 2>>"$log" ||
-            say "could not install $library: going on without its feature (docs/start/install.md; details: .venv/prepare.log)"
-    done
+# pip must compile it, and a cluster runs without it.
+install_lz4() {
+    (pip_install --quiet --no-compile "$(requirements lz4)") 2>>"$log" ||
+        say "could not install lz4: going on without its feature (docs/start/install.md; details: .venv/prepare.log)"
 }
 
 # A stamp is fresh when it was written for this very checkout, Python and variant, and nothing it depends on is newer.
@@ -189,7 +185,7 @@ if [ -n "$stale" ]; then
     requirements run $stale >.venv/requirements.txt || fail "cannot read pyproject.toml"
     say "installing Python packages"
     pip_install --quiet --no-compile -r .venv/requirements.txt
-    install_rare
+    install_lz4
     # pip would use one processor for this. As with pip, a file that does not compile is no failure.
     compile_python -x 'site-packages/.*/(_?[Tt]ests|lexers)/' .venv/lib
     for part in $stale; do printf '%s\n' "$identity" >".venv/.installed-$part"; done

@@ -1,5 +1,5 @@
 #!/bin/sh
-# `make constraints`: brings constraints.txt in line with pyproject.toml, for every Python that we support.
+# `make constraints`: brings constraints.txt in line with pyproject.toml.
 # Pinned versions stay, unless the arguments are uv's `--upgrade` or `--upgrade-package NAME`.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -15,5 +15,5 @@ import tomllib
 with open("pyproject.toml", "rb") as file:
     print(*tomllib.load(file)["build-system"]["requires"], sep="\n")
 PY
-$tools/bin/uv pip compile --quiet --universal --python-version 3.11 --all-extras --no-annotate \
+$tools/bin/uv pip compile --quiet --universal --python-version 3.15 --all-extras --no-annotate \
     --custom-compile-command "make constraints" --output-file constraints.txt "$@" pyproject.toml $tools/build.in

@@ -23,7 +23,7 @@ LANGUAGES: Final = frozenset(
 STEM_MARK: Final = b"\xff"  # an index stores it before a stem; no word contains it
 STEMMED_BYTES_MAX: Final = 128
 # Releases differ in their stems, and all nodes must agree on them. pyproject.toml asks for this one.
-STEMMER_RELEASE: Final = "3.1"
+STEMMER_RELEASE: Final = "3.2"
 
 log = logging.getLogger("grapevine.search")
 
