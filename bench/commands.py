@@ -7,7 +7,7 @@ need are filled before each run, outside the measurement.
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final, TypeAlias
+from typing import Final
 
 from bench.harness.client import Client
 from bench.harness.load import Case
@@ -19,7 +19,7 @@ VALUE_BYTES: Final = 3
 SECONDS: Final = 0.2
 REPEATS: Final = 4  # a pair's ratio is off by 6 % on a virtual machine, whatever its length: many short ones
 STARTS: Final = 2  # of the servers; each row is measured anew on each of them
-NamedCases: TypeAlias = tuple[list[tuple[str, Case]], list[str]]  # and the names of what cannot be measured
+type NamedCases = tuple[list[tuple[str, Case]], list[str]]  # and the names of what cannot be measured
 _PUSH: Final = "LPUSH mylist xxx"
 
 # Name, the command as redis-benchmark takes it, what fills the key before.

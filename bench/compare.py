@@ -47,7 +47,7 @@ class Comparison:
     case: Case
     samples: dict[str, list[Sample]]
 
-    def add(self, other: "Comparison") -> None:
+    def add(self, other: Comparison) -> None:
         """More runs of the same case."""
         for server, samples in other.samples.items():
             self.samples[server] += samples

@@ -116,7 +116,7 @@ def come(port: int, count: int) -> tuple[float, int]:
                 else:
                     waiting.unregister(link)
                     left -= 1
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            except ssl.SSLWantReadError, ssl.SSLWantWriteError:
                 continue
             except OSError:
                 waiting.unregister(link)

@@ -60,7 +60,7 @@ class Cluster(NamedTuple):
         with inside(self.site):
             return trio.run(read_progress, trio.run(survey, Side((self.router,))))
 
-    def copy(self, source: "Cluster", *words: str) -> float:
+    def copy(self, source: Cluster, *words: str) -> float:
         """Follows it. Returns the seconds until this cluster is in sync."""
         began = time.monotonic()
         self.follow(source.url, "--replace", "--no-wait", *words)

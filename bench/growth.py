@@ -28,7 +28,7 @@ from dataclasses import dataclass
 from functools import cache, partial
 from itertools import chain
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from bench.harness import sites
 from bench.harness.calls import ROUNDS, Calls, left_out, make_calls
@@ -106,8 +106,8 @@ class Meter(NamedTuple):
 
 PROCESSOR: Final = Meter(lambda pid: cpu_ns(pid) / 1000, noise=4, calls=8)  # in us
 
-Costs: TypeAlias = list[float]  # of the process at the port, and of the nodes behind it together
-Pair: TypeAlias = tuple[Site, Site]  # the smaller first
+type Costs = list[float]  # of the process at the port, and of the nodes behind it together
+type Pair = tuple[Site, Site]  # the smaller first
 
 
 # --- one measurement ----------------------------------------------------------------------------------------

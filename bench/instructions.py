@@ -137,7 +137,7 @@ def count(python: str) -> list[float]:
         LoadFailed, ServerFailed: valgrind or a C compiler is missing, or the requests failed.
     """
     shifted = "padding = [str(each) * (each % 9) for each in range(1000)]\n" + PROGRAM
-    return list(map(min, _count_program(python, PROGRAM), _count_program(python, shifted)))
+    return list(map(min, _count_program(python, PROGRAM), _count_program(python, shifted), strict=False))
 
 
 def _count_program(python: str, program: str) -> list[float]:

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from operator import getitem
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bench.harness.markdown import table
 from client.text import many
 
-Run: TypeAlias = Mapping[str, Any]
+type Run = Mapping[str, Any]
 
 COSTS: Final = {
     "rate_kept": "share of its rate that a waiting client keeps during a save",

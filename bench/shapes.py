@@ -226,9 +226,7 @@ def compared_kinds() -> list[Kind]:
     return kinds
 
 
-def measure(
-    kinds: Sequence[Kind], directory: Path, rows: Sequence[Row], limits: Limits
-) -> Generator[Cost, None, None]:
+def measure(kinds: Sequence[Kind], directory: Path, rows: Sequence[Row], limits: Limits) -> Generator[Cost]:
     """Measures and prints row after row. One that fails does not end the others: see `failures`.
 
     Raises:

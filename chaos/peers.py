@@ -53,7 +53,7 @@ class PeerOptions:
 
 
 @asynccontextmanager
-async def redis_cluster(directory: Path, options: PeerOptions) -> AsyncGenerator[list[Address], None]:
+async def redis_cluster(directory: Path, options: PeerOptions) -> AsyncGenerator[list[Address]]:
     """Starts a healthy cluster, and yields its addresses, primaries first.
 
     Raises:

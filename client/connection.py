@@ -173,7 +173,7 @@ class Connection:
                 await self._stream.send_all(encode_command(*words))
                 while len(replies) < count and (data := await self._stream.receive_some(RECEIVE_BYTES)):
                     replies += self._parser.feed(data)
-        except (trio.BrokenResourceError, trio.ClosedResourceError, ProtocolError):
+        except trio.BrokenResourceError, trio.ClosedResourceError, ProtocolError:
             pass  # what has come is as good as any part
         finally:
             self.abandon()
@@ -325,7 +325,7 @@ class ClusterClient:
             connection = await self.connection(address)
             reply = await connection.request("CLUSTER", "SLOTS", timeout_ms=self.op_timeout_ms)
             ranges = parse_slots(reply, address)
-        except (NoAnswer, BadView):
+        except NoAnswer, BadView:
             return False
         if ranges:
             self.slots.learn(ranges)

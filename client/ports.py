@@ -133,7 +133,7 @@ def reserve_ports(count: int) -> range:
         ports = free_ports(count)
         with ExitStack() as held:
             claims = [held.enter_context(socket.socket(socket.AF_UNIX)) for _ in ports]
-            if not all(map(_claim, claims, ports)):
+            if not all(map(_claim, claims, ports, strict=False)):
                 continue
             for claim in claims:
                 claim.detach()  # the descriptor stays open

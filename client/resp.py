@@ -7,7 +7,7 @@ connection. Anything that is not RESP2 raises `ProtocolError`, after which the c
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 # A cluster of 500 shards answers CLUSTER NODES with about 400 KB; nothing that we ask for comes near this.
 BULK_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -32,7 +32,7 @@ class ErrorReply:
         return self.text.partition(" ")[0]
 
 
-Reply: TypeAlias = "bytes | int | ErrorReply | list[Reply] | None"
+type Reply = "bytes | int | ErrorReply | list[Reply] | None"
 
 
 def encode_bulk(data: bytes) -> bytes:

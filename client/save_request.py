@@ -21,7 +21,7 @@ async def save_now(address: Address) -> bool | None:
         if isinstance(reply, ErrorReply) and "in progress" not in reply.text:
             return None
         return await _until_saved(address)
-    except (NoAnswer, BadView):
+    except NoAnswer, BadView:
         return None
 
 

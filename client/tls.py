@@ -9,16 +9,16 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
 from client.errors import Obstacle, Reason, obstacle_of, reason_of
 from client.host_names import resolving
 
-Stream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
+type Stream = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
 
-Detour: TypeAlias = Callable[[str, int], Awaitable[trio.SocketStream]]
+type Detour = Callable[[str, int], Awaitable[trio.SocketStream]]
 
 MEMBER_NAME: Final = "member.grapevine.invalid"  # the server name (SNI) of the members' own certificate
 CERTIFICATE_EXPIRED: Final = 10  # OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED

@@ -6,7 +6,7 @@ import json
 import secrets
 from collections.abc import Awaitable, Callable, Collection
 from contextvars import ContextVar
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import parse_qsl
 
 import trio
@@ -26,8 +26,8 @@ SAFE: Final = (
     ("Cache-Control", "no-store"),
 )
 
-Json: TypeAlias = dict[str, Any]
-Work: TypeAlias = Callable[[LoginSession, Json], Awaitable[Json]]
+type Json = dict[str, Any]
+type Work = Callable[[LoginSession, Json], Awaitable[Json]]
 """A handler: takes the session and the request's arguments, and returns the response body."""
 
 browser_address: ContextVar[str] = ContextVar("browser_address", default="")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Final, TypeAlias
+from typing import Final
 
 from client.call import connect
 from client.connection import REDIRECTS_MAX, Connection, NoAnswer
@@ -22,7 +22,7 @@ from gossip.slots import slot_of
 RECEIVED_BYTES_MAX: Final = 4 << 20  # over one connection, which serves one HTTP request
 DATABASES_MAX: Final = 1 << 31
 
-Words: TypeAlias = Sequence[bytes | str | int]
+type Words = Sequence[bytes | str | int]
 
 
 class DataConnection:

@@ -34,7 +34,7 @@ async def list_indexes(members: Views, arguments: Json) -> Json:
         names = sorted(map(as_bytes, as_list(await node.ask("FT._LIST"))))
         shown = names[:INDEXES_MAX]
         replies = await node.pipeline([("FT.INFO", name) for name in shown])
-    return {"indexes": list(map(_index, shown, replies)), "count": len(names)}
+    return {"indexes": list(map(_index, shown, replies, strict=False)), "count": len(names)}
 
 
 def _index(name: bytes, reply: Reply) -> Json:
@@ -71,7 +71,7 @@ async def try_query(members: Views, arguments: Json) -> Json:
     if numbers := str(arguments.get("vector", "")).strip("[] ").replace(",", " ").split():
         try:
             options += ["PARAMS", 2, "vector", struct.pack(f"<{len(numbers)}f", *map(float, numbers))]
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise HttpRefusal(400, "the vector must be FLOAT32 numbers, such as 0.5, 1, -2") from None
     async with open_database(members, holders(members)[0], database) as node:
         fields = map(as_fields, as_list(as_fields(await node.ask("FT.INFO", index))["attributes"]))

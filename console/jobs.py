@@ -7,7 +7,7 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -20,7 +20,7 @@ log = logging.getLogger("grapevine.console")
 
 JOBS_MAX: Final = 20  # that are done, and as many that have failed
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 
 class Jobs:

@@ -274,7 +274,7 @@ async def denied_commands(members: Views) -> list[str]:
                 async with connect(address, PAGE_TIMEOUT_MS) as connection:
                     _, reply = await connection.pipeline([POLLING, encode_command("INFO", "permissions")])
                 info = parse_info(reply, address)
-            except (NoAnswer, BadView):
+            except NoAnswer, BadView:
                 break  # the next poll asks again, and the node refuses what the page offers in vain
             return [name for name in info.get("denied_commands", "").split(",") if name]
     return []

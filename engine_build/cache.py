@@ -53,7 +53,7 @@ class Cache:
                     return None
                 content = archive.read(name)
             os.utime(path)
-        except (OSError, EOFError, KeyError, RuntimeError, ValueError, zipfile.BadZipFile, zlib.error):
+        except OSError, EOFError, KeyError, RuntimeError, ValueError, zipfile.BadZipFile, zlib.error:
             return None
         return content
 
@@ -77,7 +77,7 @@ class Cache:
             while time.monotonic() < deadline_s:
                 try:
                     fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, int(key[:7], 16))
-                except (BlockingIOError, PermissionError):
+                except BlockingIOError, PermissionError:
                     time.sleep(0.05)
                 except OSError:  # a file system without locks: both builds do the work
                     break

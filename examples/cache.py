@@ -28,7 +28,7 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeAlias
+from typing import Any
 
 from redis import Redis
 from redis.cluster import RedisCluster
@@ -45,7 +45,7 @@ from redis.exceptions import (
     TryAgainError,
 )
 
-Client: TypeAlias = "Redis | RedisCluster"
+type Client = "Redis | RedisCluster"
 
 FAILING_OVER = (ClusterError, ReadOnlyError, TryAgainError)
 UNAVAILABLE = (*FAILING_OVER, ConnectionError, TimeoutError, OutOfMemoryError, RedisClusterException)
@@ -304,7 +304,7 @@ class Cache:
         try:
             with self.stats.timed():
                 return ask()
-        except (AuthenticationError, AuthorizationError):
+        except AuthenticationError, AuthorizationError:
             raise  # a configuration error must not look like a miss
         except UNAVAILABLE:
             self.stats.count("errors")
@@ -326,7 +326,7 @@ class Cache:
             if isinstance(data, bytes) and data[:1] == COMPRESSED:
                 data = zlib.decompress(data)
             return json.loads(data)
-        except (ValueError, zlib.error):
+        except ValueError, zlib.error:
             self.stats.count("errors")
             return MISSING
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import closing
-from typing import TypeAlias
 
 from cache import Client, connect
 from database import Database, chosen
@@ -16,7 +15,7 @@ from database import Database, chosen
 EVENTS_KEPT = 100_000  # history for new and returning readers
 EVENTS_AT_ONCE = 500
 
-Event: TypeAlias = "dict[bytes, bytes]"
+type Event = "dict[bytes, bytes]"
 
 
 def publish(client: Client, stream: str, **event: str | int) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TypeAlias
 
 from cache import Client, connect
 from redis.exceptions import ResponseError
@@ -18,7 +17,7 @@ log = logging.getLogger(__name__)
 GROUP = "workers"
 BLOCK_MS = 500  # less than the client's socket_timeout
 
-Job: TypeAlias = "dict[str, str]"
+type Job = "dict[str, str]"
 
 
 class Jobs:

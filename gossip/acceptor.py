@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip.topology import USER_PREFIX
 from gossip.votes import (
@@ -45,7 +45,7 @@ BUSY_TIMEOUTS_MAX: Final = 3  # a round reserves a voter for at most this many `
 
 INITIAL_BALLOT: Final = Ballot(0, "initial")  # above ZERO_BALLOT, below the ballot of any round
 
-MayChange: TypeAlias = Callable[[str, Plain], "bool | str"]
+type MayChange = Callable[[str, Plain], "bool | str"]
 """(register, new content) -> True, or the reason to decline."""
 
 

@@ -14,23 +14,21 @@ Rejected: a heap. The queue is short and is sorted once per packet, and in an id
 
 from collections.abc import Hashable
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
-
-Item = TypeVar("Item")
+from typing import Final
 
 ROUTINE_MAX: Final = 20
 """About two datagrams."""
 
 
 @dataclass(slots=True)
-class _Entry(Generic[Item]):
+class _Entry[Item]:
     item: Item
     size_bytes: int
     sent: int
     order: int
 
 
-class Broadcast(Generic[Item]):
+class Broadcast[Item]:
     """The queue. One entry per subject; at most `entries_max` entries."""
 
     def __init__(self, entries_max: int) -> None:

@@ -20,7 +20,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from dataclasses import replace
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip.actions import (
     CheckPort,
@@ -72,7 +72,7 @@ from gossip.refusal import Refusals
 from gossip.suspicion import Suspicion
 from gossip.timer_alignment import on_beat
 
-Action: TypeAlias = (
+type Action = (
     Send
     | CheckPort
     | ExchangeWith

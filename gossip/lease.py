@@ -67,13 +67,13 @@ cluster.
 """
 
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip.timer_alignment import on_beat
 from gossip.topology import ShardView
 from gossip.votes import VoterSet
 
-Asked: TypeAlias = tuple[int, int]
+type Asked = tuple[int, int]
 """Orders one member's requests: its incarnation, then the send time on its own clock.
 
 The incarnation comes first because it rises with every restart, while the clock may start again from zero.

@@ -43,7 +43,7 @@ def names_in_logs(members: Callable[[], Mapping[str, MemberView]]) -> Iterator[N
     def add_names(record: logging.LogRecord) -> bool:
         try:
             line = record.getMessage()
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return True  # let the handler report the bad format; raising here would reach the caller
         record.msg, record.args = with_names(line, members()), None
         return True

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip import meeting
 from gossip.actions import (
@@ -94,7 +94,7 @@ STATE_SYNCS_AT_ONCE: Final = 4
 VOTES: Final = (LeaseRequest, LeaseGrant, RegisterRound)
 
 
-Action: TypeAlias = (
+type Action = (
     Send
     | SendNotice
     | Deliver

@@ -508,7 +508,7 @@ class Members:
     def _release(self, transition: _Transition) -> None:
         del self._tombstones[transition.member]
 
-    _EFFECTS: Final[dict[Effect, Callable[["Members", _Transition], None]]] = {
+    _EFFECTS: Final[dict[Effect, Callable[[Members, _Transition], None]]] = {
         Effect.LEARN: _learn,
         Effect.CLEAR: _clear,
         Effect.ACCUSE: _accuse,

@@ -32,7 +32,7 @@ Rejected: JSON, which doubles the size of ids, and a schema compiler, which adds
 from collections.abc import Callable
 from dataclasses import MISSING, dataclass, fields
 from functools import lru_cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgpack  # type: ignore[import-untyped]
 
@@ -52,7 +52,7 @@ LONG_TEXT_BYTES_MAX: Final = 1_024
 HEADER_BYTES_MAX: Final = 215
 """The largest size of a detector message without its news. The largest message is ProbeFor over IPv6."""
 
-Address: TypeAlias = tuple[str, int]
+type Address = tuple[str, int]
 """Host (an IP address once resolved) and bus port."""
 
 
@@ -99,7 +99,7 @@ class Meta:
     def bus_address(self) -> Address:
         return (self.host, self.bus_port)
 
-    def extends(self, other: "Meta") -> bool:
+    def extends(self, other: Meta) -> bool:
         """Whether `other` is this, or what is left of it when an older member has forwarded it."""
         theirs = _meta_to_wire(other)
         return _meta_to_wire(self)[: len(theirs)] == theirs
@@ -141,8 +141,8 @@ class RegisterNews:
     data: Plain
 
 
-MemberClaim: TypeAlias = Alive | Suspect | Dead | Left
-Claim: TypeAlias = Alive | Suspect | Dead | Left | RegisterNews
+type MemberClaim = Alive | Suspect | Dead | Left
+type Claim = Alive | Suspect | Dead | Left | RegisterNews
 
 
 @dataclass(unsafe_hash=True, slots=True)  # immutable by convention: frozen is 4 times slower to create
@@ -364,7 +364,7 @@ class TunnelHello:
     misses_answers: bool
 
 
-Message: TypeAlias = (
+type Message = (
     Ping | Ack | ProbeFor | Nack | News | PortRefused | Forgot | LeaseRequest | LeaseGrant
     | LeaseRelease | RegisterRound | Exchange | Fetch | Meet | MeetAnswer | TunnelHello
 )  # fmt: skip
@@ -676,7 +676,7 @@ class Codec:
         self.cluster = cluster
         self._seal = seal
 
-    def of(self, cluster: str) -> "Codec":
+    def of(self, cluster: str) -> Codec:
         """A codec for another cluster, with our keys."""
         return Codec(cluster, self._seal)
 

@@ -16,11 +16,11 @@ Source: Ongaro, "Consensus: Bridging Theory and Practice", section 9.6.
 """
 
 from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from gossip.votes import VoterSet
 
-Verdict: TypeAlias = Literal["open", "yes", "no"]
+type Verdict = Literal["open", "yes", "no"]
 
 FIRST_PAUSE_MS: Final = 5  # about the time a voter needs to check whether the primary's process has ended
 PAUSE_MS: Final = 40

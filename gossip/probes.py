@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip.awareness import Awareness
 from gossip.config import GossipConfig
@@ -29,7 +29,7 @@ RELAYS_MAX: Final = 1_024
 """The most relays at a time, each lasting one probe timeout. Further requests are ignored."""
 FAILED_KEPT: Final = 16
 
-Say: TypeAlias = Callable[[Address, Message, str | None], None]
+type Say = Callable[[Address, Message, str | None], None]
 """Sends a message to an address. The last argument is the receiver's member id, if known."""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip.contention import Contention
 from gossip.votes import (
@@ -28,7 +28,7 @@ from gossip.votes import (
     VoterSet,
 )
 
-Change: TypeAlias = Callable[[Plain], Plain]
+type Change = Callable[[Plain], Plain]
 """Maps a register's content (None if never written) to its next content, or raises `ChangeRefused`.
 
 It may run several times. It may also get a value that already has its own effect, if a later round adopted an
@@ -171,7 +171,7 @@ class ProposalFailed:
     error: RegisterError
 
 
-Action: TypeAlias = PersistVotes | SendVote | Learned | Promised | Decided | ProposalFailed
+type Action = PersistVotes | SendVote | Learned | Promised | Decided | ProposalFailed
 
 
 # -- the proposer --------------------------------------------------------------------------------------------

@@ -29,9 +29,9 @@ change. The same partition would lose it, so this repair would still be needed.
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from random import Random
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
-Reason: TypeAlias = Literal["accepted", "unknown", "leaseless", "lapsed"]
+type Reason = Literal["accepted", "unknown", "leaseless", "lapsed"]
 
 DOUBLINGS_MAX: Final = 4
 GIVE_WAY_LEASES_MAX: Final = 20

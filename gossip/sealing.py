@@ -81,7 +81,7 @@ class Keyring:
             raise KeyringError("a key appears in the keyring twice")
 
     @classmethod
-    def parse(cls, text: str) -> "Keyring":
+    def parse(cls, text: str) -> Keyring:
         """Parses a key file. Each line is a key in hexadecimal, or `none`. # starts a comment.
 
         Raises:
@@ -152,9 +152,9 @@ class Seal:
 
     draw: Callable[[int], bytes]
     _plain_opens: bool = True
-    _closing: tuple[bytes, "AESGCM"] | None = None
+    _closing: tuple[bytes, AESGCM] | None = None
     _forged: type[Exception] = ValueError
-    _opening: dict[bytes, "AESGCM"] = field(default_factory=dict)
+    _opening: dict[bytes, AESGCM] = field(default_factory=dict)
     _life: bytes = b""
     _counter: int = 0
     _replay_windows: OrderedDict[bytes, _ReplayWindow] = field(default_factory=OrderedDict)

@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -56,8 +56,8 @@ JOBS_WAITING_MAX: Final = 32
 MEETING_PAUSE_MS: Final = 250
 YIELDING_ID: Final = "ff" * ID_BYTES  # of two empty members, the one with the higher cluster id moves
 
-Job: TypeAlias = Callable[[Address], Awaitable[None]]
-Half: TypeAlias = tuple[tuple[MemberRecord, ...], tuple[RegisterNews, ...]]
+type Job = Callable[[Address], Awaitable[None]]
+type Half = tuple[tuple[MemberRecord, ...], tuple[RegisterNews, ...]]
 
 _log = logging.getLogger("grapevine.gossip")
 

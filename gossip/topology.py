@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import groupby
 from types import MappingProxyType
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from gossip.follow_setting import FOLLOW_REGISTER, NOT_FOLLOWING, FollowSetting
 from gossip.machine import machine_of
@@ -33,9 +33,9 @@ SHARD_PREFIX: Final = "shard/"
 USER_PREFIX: Final = "user/"
 _NO_SHARDS: Final = (SHAPE_REGISTER, FOLLOW_REGISTER, SEARCH_REGISTER, SETTINGS_REGISTER, RECOVERY_REGISTER)
 
-Kind: TypeAlias = Literal["node", "router"]
-Status: TypeAlias = Literal["alive", "suspect", "dead", "left"]
-Range: TypeAlias = tuple[int, int, str]
+type Kind = Literal["node", "router"]
+type Status = Literal["alive", "suspect", "dead", "left"]
+type Range = tuple[int, int, str]
 """(first slot, last slot, shard id), both ends included."""
 
 

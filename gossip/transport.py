@@ -232,7 +232,7 @@ def _source_for(host: str) -> str:
         with socket.socket(family_of(host), socket.SOCK_DGRAM) as asked:
             asked.connect((host, 9))
             return str(asked.getsockname()[0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

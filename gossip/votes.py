@@ -23,9 +23,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, ClassVar, TypeAlias
+from typing import Any, ClassVar
 
-Plain: TypeAlias = "bool | int | float | str | bytes | tuple[Plain, ...] | Mapping[str, Plain] | None"
+type Plain = "bool | int | float | str | bytes | tuple[Plain, ...] | Mapping[str, Plain] | None"
 
 VOTERS_MAX = 7
 NAME_CHARACTERS_MAX = 128

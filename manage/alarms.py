@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
-AlarmState: TypeAlias = Literal["OK", "ALARM", "INSUFFICIENT_DATA"]
+type AlarmState = Literal["OK", "ALARM", "INSUFFICIENT_DATA"]
 
 COMPARISONS: Final[Mapping[str, tuple[Callable[[float, float], bool], str]]] = {
     "GreaterThanThreshold": (operator.gt, "greater than"),

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from types import UnionType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from client.topology import Address
 from deploy.local.plan import ClusterPlan
@@ -66,7 +66,7 @@ SWAP_S: Final = 10.0  # the second replica of a swap has moved this long after t
 REASONS_MAX: Final = 10  # events about failed steps, until the group is available again
 _DOING: Final = {Scale: "Scaling", ApplyConfig: "The change of parameters or users"}
 
-Recorder: TypeAlias = Callable[["GroupReconciler", Group, Any, StepOutcome, float], None]  # Any: its step
+type Recorder = Callable[["GroupReconciler", Group, Any, StepOutcome, float], None]  # Any: its step
 
 
 class GroupReconciler:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import trio
 
@@ -18,7 +18,7 @@ from manage.settings import Machine
 from manage.state import AppliedConfig, Restart
 from manage.steps import Encrypt, Scale, Start, StepOutcome
 
-Observe: TypeAlias = Callable[[], Awaitable[ObservedGroup]]
+type Observe = Callable[[], Awaitable[ObservedGroup]]
 """Returns the current state of a step's group."""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -18,9 +18,9 @@ FORMAT: Final = 2
 EVENTS_MAX: Final = 5_000
 EVENTS_S: Final = 14 * 86_400
 
-Status: TypeAlias = Literal["creating", "available", "modifying", "snapshotting", "deleting", "create-failed"]
+type Status = Literal["creating", "available", "modifying", "snapshotting", "deleting", "create-failed"]
 
-EncryptionMode: TypeAlias = Literal["", "preferred", "required"]
+type EncryptionMode = Literal["", "preferred", "required"]
 
 
 class ManagerStateError(Exception):

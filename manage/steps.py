@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import TypeAlias
 
 from client.topology import Address
 from deploy.local.plan import ClusterPlan
@@ -109,7 +108,7 @@ class Scale:
     leaving: tuple[int, ...] = ()
 
 
-Source: TypeAlias = ClusterPlan | tuple[Address, ...]
+type Source = ClusterPlan | tuple[Address, ...]
 """Another group, or the addresses of an outside server."""
 
 
@@ -158,8 +157,8 @@ class Rebalance:
     plan: ClusterPlan
 
 
-FollowStep: TypeAlias = CheckSource | Follow | Switch | TakeWrites | Rebalance
-Step: TypeAlias = (
+type FollowStep = CheckSource | Follow | Switch | TakeWrites | Rebalance
+type Step = (
     Start | ApplyConfig | End | Relaunch | Encrypt | Promote | Save | Scale | Stop | Erase | FollowStep
 )
 

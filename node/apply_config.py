@@ -146,7 +146,7 @@ def watch_renames(config: Config, engine: Engine) -> None:
     """
     at_start = _renamed_at_start(config, engine)
 
-    def wanted() -> "dict[bytes, Command | None]":
+    def wanted() -> dict[bytes, Command | None]:
         words = config.text("rename-commands").lower().split()
         renamed = dict(at_start)
         for old, new in zip(words[::2], words[1::2], strict=True):
@@ -174,11 +174,11 @@ def watch_renames(config: Config, engine: Engine) -> None:
     config.require(["rename-commands"], wanted, now=False)
 
 
-def _renamed_at_start(config: Config, engine: Engine) -> "dict[bytes, Command | None]":
+def _renamed_at_start(config: Config, engine: Engine) -> dict[bytes, Command | None]:
     """Applies the `rename-command` lines in order, so a later line may reuse a name that was freed."""
     renamed: dict[bytes, Command | None] = {}
 
-    def find(name: str) -> "Command | None":
+    def find(name: str) -> Command | None:
         known = engine.registry.get(name) if name.isascii() and "|" not in name else None
         return renamed.get(_lower_bytes(name), known)
 

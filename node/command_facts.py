@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 # A function finds the name in the words of a call that has succeeded.
-EventName: TypeAlias = str | Callable[[Sequence[bytes]], str]
+type EventName = str | Callable[[Sequence[bytes]], str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,11 +71,11 @@ UNLESS_CONDITIONAL: Final = "unless_conditional"  # a retry is safe without thos
 # or without that. This is not for a pop that leaves its job in a list or group: a close tells its worker to
 # look there.
 WHILE_WAITING: Final = "while_waiting"
-Retry: TypeAlias = bool | Literal["unless_conditional", "while_waiting"]
+type Retry = bool | Literal["unless_conditional", "while_waiting"]
 
 
 # A rule that begins with `split_` also lets a following cluster apply the command to a part of its keys.
-ProxyRule: TypeAlias = Literal[
+type ProxyRule = Literal[
     "same_slot",  # keys of several slots are refused with CROSSSLOT
     "script",  # the same, and the proxy notes its success. It loads a digest's script on the node first
     "split_values",  # one request per key; the replies form an array
@@ -105,20 +105,20 @@ ProxyRule: TypeAlias = Literal[
 
 # How the proxy merges the replies of all primaries: a function of router/proxy/fan_out.py.
 # With `any_primary` it asks only one, because all would give the same reply.
-FanOut: TypeAlias = Literal[
+type FanOut = Literal[
     "any_primary", "all_succeeded", "one_succeeded", "total", "concatenated", "any_true", "any_value",
     "fewest", "summed_pairs", "summed_namespaces", "running_function",
 ]  # fmt: skip
 
 # How the proxy joins its own report with those of all primaries: a function of router/proxy/reports.py.
-ReportJoin: TypeAlias = Literal[
+type ReportJoin = Literal[
     "newest_calls", "total", "done", "newest_entries", "denials", "latest", "history",
     "histograms", "texts", "sums", "memory_stats",
 ]  # fmt: skip
 
 # What a following cluster does with a command in its source's stream (node/follow/stream_rules.py).
 # By default it applies a write to those keys that it has, and takes a full sync for anything else.
-FollowRule: TypeAlias = Literal[
+type FollowRule = Literal[
     "skip",
     "refuse",  # a write that must not run here
     "as_write",  # it changes its keys although it lacks the flag `write`
@@ -128,7 +128,7 @@ FollowRule: TypeAlias = Literal[
 ]
 
 # Which argument limits a command's wait, and its unit.
-Timeout: TypeAlias = Literal[
+type Timeout = Literal[
     "first_s",
     "last_s",
     "last_ms",
@@ -136,7 +136,7 @@ Timeout: TypeAlias = Literal[
 ]
 
 # By default, the console asks for confirmation of admin commands, writes without keys, and deletions.
-ConsoleRule: TypeAlias = Literal[
+type ConsoleRule = Literal[
     "run",  # needs no confirmation: an administrative command that only reads
     "script",  # always needs confirmation: runs or stops scripts
     "terminal",  # refused: needs a persistent connection

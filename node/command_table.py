@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from node.command_facts import (
     COMPARISONS,
@@ -34,13 +34,13 @@ from node.engine.requests.reply import Reply
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
-Handler: TypeAlias = "Callable[[Session, list[bytes]], Reply]"
+type Handler = "Callable[[Session, list[bytes]], Reply]"
 # Maps a whole command, name first, to the positions of its keys. For commands with movable keys.
-GetKeys: TypeAlias = Callable[[Sequence[bytes]], list[int]]
+type GetKeys = Callable[[Sequence[bytes]], list[int]]
 # Maps a whole command to the positions of its passwords; see node.commands.secret_arguments.
-GetSecrets: TypeAlias = Callable[[Sequence[bytes]], Iterable[int]]
+type GetSecrets = Callable[[Sequence[bytes]], Iterable[int]]
 # Maps a whole command to its words for the audit log, without secrets; to None if this call is not logged.
-Audited: TypeAlias = Callable[[Sequence[bytes]], Sequence[bytes] | None]
+type Audited = Callable[[Sequence[bytes]], Sequence[bytes] | None]
 
 # Flags that imply ACL categories.
 _IMPLIED_CATEGORIES = {

@@ -9,7 +9,7 @@ can compose a smaller node from real parts.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Protocol, TypeAlias, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from node.config.config import Config
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from node.replication.manager import ReplicationManager
 
 # Fields of one section of INFO, in order. Values are shown with str(); bools as 1 and 0.
-InfoSection: TypeAlias = Callable[[], Iterable[tuple[str, object]]]
+type InfoSection = Callable[[], Iterable[tuple[str, object]]]
 
 
 class ProcessContext(Protocol):

@@ -11,7 +11,7 @@ Trio cannot suspend a task from outside. So each held task's coroutine is wrappe
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, ParamSpec, TypeVar, cast
+from typing import Any, Final, cast
 
 import trio
 from trio.lowlevel import Abort, RunVar, Task, current_task, reschedule, wait_task_rescheduled
@@ -22,9 +22,6 @@ from node.engine.requests.engine import Engine
 # A shutdown or a change of the primary stops a request that has run this long, if it has not written.
 STOP_AFTER_MS: Final = 1000
 RECENT_MS: Final = 1000
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class _Holder(trio.abc.Instrument):
@@ -78,7 +75,7 @@ def hold_during_halts() -> None:
     _Held.wrap(current_task(), holder)
 
 
-async def despite_halts(function: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
+async def despite_halts[**P, T](function: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
     """Runs `function` and the tasks that it starts during halts too. Start it as a task of its own.
 
     They may read the engine's counters. Anything else raises EngineClosed during a halt.
@@ -108,7 +105,7 @@ def recent_halt_ms(engine: Engine, now_ms: int) -> int:
     return engine.last_halt_ms if now_ms - engine.halt_ended_ms < RECENT_MS else 0
 
 
-async def run_as_request(function: Callable[[], T]) -> T:
+async def run_as_request[T](function: Callable[[], T]) -> T:
     """Runs `function` as a request, so that it can halt. Returns or raises what it does."""
     job = Job(function)
     while not job.done and is_halted():

@@ -58,7 +58,7 @@ def unless_removed(session: Session, job: Job, *, is_repeatable: bool = True) ->
     async def checked() -> Reply:
         try:
             reply = await job()
-        except (CommandError, ChangeRefused):
+        except CommandError, ChangeRefused:
             check_membership()
             raise
 

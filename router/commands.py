@@ -36,7 +36,7 @@ SHOW_THE_ROLE: Final = {"hello": replica_role.hello, "info": replica_role.info, 
 
 
 def router_commands(
-    specs: Iterable[CommandSpec], on_slots_asked: "Callable[[Session], None]" = lambda _: None
+    specs: Iterable[CommandSpec], on_slots_asked: Callable[[Session], None] = lambda _: None
 ) -> Iterator[CommandSpec]:
     """Derives a router's command table from a node's."""
     for spec in specs:
@@ -61,20 +61,20 @@ def router_commands(
             yield spec if stays(spec) else _answered_by(refuse, spec)
 
 
-def _reported(report: "Callable[[Session], None]", spec: CommandSpec) -> CommandSpec:
+def _reported(report: Callable[[Session], None], spec: CommandSpec) -> CommandSpec:
     """Makes a row report its clients, if it tells them the slots."""
     handler = spec.handler
     if spec.name not in ASK_FOR_SLOTS or handler is None:
         return spec
 
-    def answer(session: "Session", args: list[bytes]) -> Reply:
+    def answer(session: Session, args: list[bytes]) -> Reply:
         report(session)
         return handler(session, args)
 
     return replace(spec, handler=answer)
 
 
-def _answered_by(handler: "Callable[[Session, list[bytes]], Reply]", spec: CommandSpec) -> CommandSpec:
+def _answered_by(handler: Callable[[Session, list[bytes]], Reply], spec: CommandSpec) -> CommandSpec:
     """Replaces the handlers of a row. Its subcommands stay, because users' rules depend on them."""
     subcommands = tuple(_answered_by(handler, each) for each in spec.subcommands)
     return replace(spec, handler=handler, subcommands=subcommands)
@@ -94,7 +94,7 @@ def has_keys(spec: CommandSpec) -> bool:
     return spec.first_key != 0 or spec.get_keys is not None or bool(spec.key_specs)
 
 
-def redirect(session: "Session", args: list[bytes]) -> Reply:
+def redirect(session: Session, args: list[bytes]) -> Reply:
     """Answers with MOVED, as if the first argument were a key."""
     member = process_of(session).cluster
     slot = slot_of(b"".join(args[1:2]))
@@ -105,7 +105,7 @@ def redirect(session: "Session", args: list[bytes]) -> Reply:
     raise CommandError(b"MOVED %d %b" % (slot, DIALLED.address_for(session, endpoint)))
 
 
-def refuse(session: "Session", args: list[bytes]) -> Reply:
+def refuse(session: Session, args: list[bytes]) -> Reply:
     """Answers a command that needs data which a router does not have."""
     name = args[0].decode("latin-1").upper()
     if name == "SWAPDB":  # the primaries would refuse it too

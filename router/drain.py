@@ -19,7 +19,7 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -44,7 +44,7 @@ STOPPING: Final = "the server is stopping"
 POPS: Final = frozenset(spec.name for spec in all_commands() if {"blocking", "write"} <= set(spec.flags))
 AFTER_WRITES: Final = frozenset({"wait", "waitaof"})  # a retry would repeat the write ahead of them
 
-Holds: TypeAlias = Callable[[Client, str, bool], bool]
+type Holds = Callable[[Client, str, bool], bool]
 
 
 class Drain:

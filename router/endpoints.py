@@ -26,7 +26,7 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -83,8 +83,8 @@ HANDS_OVER: Final = (b"hands_over", 1)  # in the reply to it
 TLS_BEGINS: Final = b"\x16"  # a TLS handshake record; no Redis request starts with this byte
 PORT_AND_COMMAND: Final = re.compile(r" addr=\S*:(\d+) .* cmd=(\S+)")  # in a line of CLIENT LIST
 
-NodeEnd: TypeAlias = socket.socket | ChannelEnd
-Lead: TypeAlias = Callable[[bool], Awaitable[tuple["Upstream", NodeEnd]]]
+type NodeEnd = socket.socket | ChannelEnd
+type Lead = Callable[[bool], Awaitable[tuple["Upstream", NodeEnd]]]
 
 
 class NoUpstream(Exception):
@@ -239,7 +239,7 @@ async def _serves(primary: PrimaryAddress, topology: Topology) -> bool:
             reply = await connection.request("CLUSTER", "INFO")
             hello = await connection.request(*GREETING)
             state = parse_info(reply, connection.address).get("cluster_state")
-    except (NoAnswer, BadView):
+    except NoAnswer, BadView:
         return False
     fields = list(pairwise(hello)) if isinstance(hello, list) else []
     named = next((value for name, value in fields if name == b"cluster_id"), None)
@@ -597,7 +597,7 @@ class Endpoints:
             with trio.fail_after(FIRST_BYTE_S):
                 await trio.lowlevel.wait_readable(client)
             return client.recv(1, socket.MSG_PEEK) == TLS_BEGINS
-        except (OSError, trio.TooSlowError):  # closed or silent: the node deals with that
+        except OSError, trio.TooSlowError:  # closed or silent: the node deals with that
             return False
 
     async def _connect(self, node: PrimaryAddress, secure: bool) -> NodeEnd | None:
@@ -659,7 +659,7 @@ def _may_repeat(client: socket.socket) -> bool:
 def _address_of(client: socket.socket) -> str:
     try:
         host, port = client.getpeername()[:2]
-    except (OSError, ValueError):  # the client has already disconnected
+    except OSError, ValueError:  # the client has already disconnected
         return "?:0"
     return f"{host}:{port}"
 
@@ -667,7 +667,7 @@ def _address_of(client: socket.socket) -> str:
 def _is_local(client: socket.socket) -> bool:
     try:
         return ipaddress.ip_address(client.getpeername()[0]).is_loopback
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

@@ -22,7 +22,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -125,7 +125,7 @@ CUT_OFF_LOOKS: Final = 5  # in a row: a router that has stood still needs a mome
 SPREAD_MAX: Final = 1_024  # a router stores nothing, so it has room to spread any database
 THREAD_SLICE_S: Final = 0.000_2  # for which a thread that computes, as for the console, holds the clients
 
-StartConsole: TypeAlias = Callable[
+type StartConsole = Callable[
     [
         trio.Nursery,
         list[Address],
@@ -480,7 +480,7 @@ class Router:
             for listener in stack.enter_context(listening(self.config, name))
         ]
 
-    async def _console(self, nursery: trio.Nursery) -> "dict[str, Page]":
+    async def _console(self, nursery: trio.Nursery) -> dict[str, Page]:
         """Starts the console and returns its pages, if `http-port` is set."""
         if self._start_console is None or not self.config.integer("http-port"):
             return {}

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from client.topology import Address
 from node.engine.proxy.pump import discard_at_close, undelivered_bytes
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
     from router.tunnels import ChannelEnd
 
-Label = TypeVar("Label")
-
 
 def _address_of(client: socket.socket) -> str:
     """For CLIENT LIST, because the node sees only the router's address. '' if it has none."""
@@ -33,7 +31,7 @@ def _address_of(client: socket.socket) -> str:
     return ""
 
 
-class TcpRelay(Generic[Label]):
+class TcpRelay[Label]:
     """The relayed pairs of connections. They work as long as the pump runs.
 
     Attributes:

@@ -3,7 +3,6 @@
 import gc
 import os
 import signal
-import sys
 import zlib
 
 import pytest
@@ -25,7 +24,6 @@ pytest_plugins = [
         "seed",
         "skips",
         "time_limit",
-        "tracebacks",
         "workers",
     )
 ]
@@ -59,11 +57,6 @@ def pytest_configure(config: pytest.Config) -> None:
     # A shell starts its background jobs with SIGINT ignored. Our child processes would inherit that.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    if sys.version_info < (3, 13):
-        # Python's own wrap_socket leaks a connection that has been reset, such as one to a dying process.
-        # The warning for an open connection also names its peer, and still fails the test.
-        reset = r"unclosed <ssl.SSLSocket [^>]*laddr=\([^)]*\)>"
-        config.addinivalue_line("filterwarnings", f"ignore:{reset}:ResourceWarning")
     if worker := getattr(config, "workerinput", None):
         count = worker["workercount"]
         use_port_share(int(worker["workerid"].removeprefix("gw")) % count, count)

@@ -38,7 +38,7 @@ class CacheAside:
         self.replicas: list[Client] = []
         self._owners = [0] * SLOT_COUNT  # indexes into `primaries`
 
-    def __enter__(self) -> "CacheAside":
+    def __enter__(self) -> CacheAside:
         self.discover()
         return self
 

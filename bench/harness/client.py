@@ -25,7 +25,7 @@ class Client:
         self._socket = socket.create_connection(("127.0.0.1", to), REPLY_S) if isinstance(to, int) else to
         self._replies = self._socket.makefile("rb")
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:

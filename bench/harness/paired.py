@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean, stdev
-from typing import Final, TypeVar
+from typing import Final
 
 OURS: Final = "grapevine"
 PEERS: Final = ("redis", "valkey")
@@ -19,8 +19,6 @@ ROUNDS_MIN: Final = 12  # fewer rounds often agree by chance
 NOT_SETTLED: Final = "?"
 # Student's t for 95 %, from one degree of freedom on. Beyond these, 1.96 + 2.7 / degrees is right to 1 %.
 _STUDENT: Final = (12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31)
-
-Turn = TypeVar("Turn")
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +67,7 @@ def _is_known(costs: Mapping[str, Sequence[float]]) -> bool:
     return all(ratio is not None and ratio.settled for ratio in ratios)
 
 
-def alternate(
+def alternate[Turn](
     turns: Mapping[str, Callable[[], Turn]],
     cost: Callable[[Turn], float],
     rounds_max: int,

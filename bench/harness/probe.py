@@ -68,7 +68,7 @@ class Probe:
             raise LoadFailed(done.stderr.strip() or f"the probe ended with {done.returncode}")
         return _phase(done.stdout)
 
-    def start(self, port: int, **options: int | str | bool) -> "Running":
+    def start(self, port: int, **options: int | str | bool) -> Running:
         """A load that goes on until it is stopped, in phases."""
         return Running(self._words(port, options))
 

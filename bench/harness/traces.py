@@ -29,7 +29,7 @@ class Trace:
     requests: list[int]
     object_count: int
 
-    def cut(self, request_count: int) -> "Trace":
+    def cut(self, request_count: int) -> Trace:
         """The first requests."""
         return _numbered(self.name, self.requests[:request_count])
 

@@ -17,14 +17,14 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
 PENDING: Final = 1 << 62
 """The end time of an operation without a reply, which may take effect at any time or never."""
 BEFORE: Final = -1
 STEPS_MAX: Final = 200_000
 
-State: TypeAlias = bytes | None
+type State = bytes | None
 
 
 @dataclass(slots=True)
@@ -114,7 +114,7 @@ def _named(zone: _Zone) -> str:
     return "no value" if zone.value is None else f"value {zone.value.decode()}"
 
 
-Step: TypeAlias = Callable[[State, Operation], "tuple[bool, State]"]
+type Step = Callable[[State, Operation], "tuple[bool, State]"]
 
 
 def counter_step(state: State, operation: Operation) -> tuple[bool, State]:

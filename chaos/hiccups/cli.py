@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from chaos.hiccups.clients import CLIENTS, Client
 from chaos.hiccups.run import Plan, Result
@@ -25,7 +25,7 @@ from chaos.lifecycle import machine
 from chaos.lifecycle.cli import program_argument
 from deploy.local.spawn import grapevine_argv
 
-Titles: TypeAlias = Mapping[str, str]  # by name
+type Titles = Mapping[str, str]  # by name
 
 CLIENT_TITLES: Final = {client.name: client.title for client in CLIENTS}
 GROUP_TITLES: Final = {

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from chaos.hiccups.library import Library
 from chaos.hiccups.load import Application
@@ -12,7 +12,7 @@ from chaos.hiccups.sharer import Sharer
 from chaos.hiccups.verdict import Habit
 from chaos.scenarios.watch import Way
 
-Load: TypeAlias = Application | Producer
+type Load = Application | Producer
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,11 +9,11 @@ from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
 from enum import Enum
 from itertools import pairwise
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from chaos.hiccups.table import Harm
 
-Served: TypeAlias = Sequence[Sequence[float]]  # for each shard, the times at which it acknowledged a write
+type Served = Sequence[Sequence[float]]  # for each shard, the times at which it acknowledged a write
 
 
 class Job(NamedTuple):

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -27,7 +27,7 @@ FOLLOW_S_MAX: Final = 6.0  # for clients to follow the last failover; longer tha
 RECOVERY_S_MAX: Final = 15.0
 POLL_S: Final = 0.05
 
-Rows: TypeAlias = dict[str, dict[str, Row]]  # by the client's name, and then by its way
+type Rows = dict[str, dict[str, Row]]  # by the client's name, and then by its way
 
 
 class _Trial:

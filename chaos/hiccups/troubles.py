@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -33,8 +33,8 @@ local deadline = now() + ARGV[1]
 while now() < deadline do end
 """
 
-Fault: TypeAlias = Callable[[Sequence[Cluster]], AbstractAsyncContextManager[None]]
-Choice: TypeAlias = Callable[[Cluster], list[ServerProcess]]
+type Fault = Callable[[Sequence[Cluster]], AbstractAsyncContextManager[None]]
+type Choice = Callable[[Cluster], list[ServerProcess]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from chaos.workloads.history import Outcomes
 from client.connection import WriteOutcome
@@ -47,9 +47,9 @@ class Value:
     field_deadlines: frozenset[int] = frozenset()
 
 
-State: TypeAlias = Value | None
-States: TypeAlias = dict[Item, frozenset[State]]
-Words: TypeAlias = tuple[bytes | str | int, ...]
+type State = Value | None
+type States = dict[Item, frozenset[State]]
+type Words = tuple[bytes | str | int, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -160,7 +160,7 @@ async def run(plan: Plan, say: Callable[[str], None]) -> Result:
 
 
 @asynccontextmanager
-async def busy_cores(count: int) -> AsyncGenerator[None, None]:
+async def busy_cores(count: int) -> AsyncGenerator[None]:
     """Runs `count` CPU-bound processes during the block."""
     processes: list[trio.Process] = []
     try:

@@ -192,7 +192,7 @@ async def writing(
     way: Way,
     history: History,
     clock_ms: Callable[[], float],
-) -> AsyncGenerator[None, None]:
+) -> AsyncGenerator[None]:
     """Runs writers on every shard during the block, which begins once each shard has acknowledged a write.
 
     Raises:

@@ -91,7 +91,7 @@ class SimulatedBackup:
             if not self._waiting:
                 check_slots(list(self._primaries.values()))
                 self._later(1, partial(self._ask_all, step + 1) if step + 1 < len(STEPS) else self._restore)
-        except (CommandError, NotYet):
+        except CommandError, NotYet:
             self._later(1, self._close)
         process.settle()
 

@@ -69,7 +69,7 @@ class Row:
     lost: int = 0
     violations: list[Found] = field(default_factory=list)
 
-    def take(self, other: "Row") -> None:
+    def take(self, other: Row) -> None:
         """Adds the counts of `other`."""
         self.seeds += other.seeds
         self.simulated_ms += other.simulated_ms

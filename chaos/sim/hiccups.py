@@ -7,14 +7,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import permutations
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from chaos.sim.cluster import Cluster, Machine
 from chaos.sim.cuts import Cut
 from chaos.sim.process import Process
 from chaos.sim.scenario import BETWEEN, CutOptions
 
-Heal: TypeAlias = Callable[[], None]
+type Heal = Callable[[], None]
 
 
 def begin_hiccup(cluster: Cluster, target: Machine, rng: Random) -> Heal:

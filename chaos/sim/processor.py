@@ -7,7 +7,7 @@ from what `grapevine bench largest` measures on real sockets.
 
 from collections import Counter
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from chaos.sim.events import Events
 from gossip.messages import Address, Envelope
@@ -17,7 +17,7 @@ DATAGRAM_US: Final = 100  # to receive, handle and answer one
 RECORD_US: Final = 10  # for each member and register, in a state exchange or a write of the state file
 WAITING_MAX: Final = 2_500  # datagrams in the socket's buffer
 
-Datagram: TypeAlias = tuple[Envelope, Address]
+type Datagram = tuple[Envelope, Address]
 
 
 class Processor:

@@ -288,7 +288,7 @@ def _faults(name: str, contents: list[Mapping[str, object]], rng: Random) -> tup
     return tuple(each[0] if len(each) == 1 else rng.choice(each) for each in groups.values())
 
 
-def _fault(table: "_Table", content: Mapping[str, object]) -> Fault:
+def _fault(table: _Table, content: Mapping[str, object]) -> Fault:
     fault = Fault(
         table.text("kind", KINDS),
         table.text("target", TARGETS, "any"),
@@ -302,7 +302,7 @@ def _fault(table: "_Table", content: Mapping[str, object]) -> Fault:
     return fault
 
 
-def _cut(table: "_Table") -> CutOptions:
+def _cut(table: _Table) -> CutOptions:
     return CutOptions(
         table.text("between", BETWEEN),
         table.words("direction", ("in", "out", "both"), ("both",)),

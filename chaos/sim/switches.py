@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from chaos.sim.checkers import Violation
 from chaos.sim.cluster import Cluster
@@ -27,7 +27,7 @@ from deploy.following.actions import Request
 from deploy.following.switch_core import SwitchCore, SwitchOptions
 from node.engine.requests.session import Session
 
-Site: TypeAlias = Cluster | RedisModel
+type Site = Cluster | RedisModel
 
 NEAR: Final = Weather((1, 3))
 STEP_MS: Final = 10

@@ -5,17 +5,15 @@ event of the member's own process settles it, so a coroutine ends with its proce
 """
 
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from chaos.sim.streams import End
 from node.engine.requests.reply import BLOCKED, Reply
 from node.engine.requests.session import Session
 from node.network.background_jobs import BackgroundJobs, Job, PeerConnection
 
-T = TypeVar("T")
 
-
-class Pending(Generic[T]):
+class Pending[T]:
     """A future. Only one coroutine may await it."""
 
     def __init__(self) -> None:

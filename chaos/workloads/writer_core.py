@@ -7,7 +7,7 @@ bench/harness/writer.py those for a thread and a process.
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final
 
 from chaos.workloads.history import History, Write
 from client.connection import WriteOutcome, WriteResult
@@ -16,7 +16,7 @@ PAUSE_AFTER_FAILURE_MS: Final = 10.0  # limits the resolution of gaps, and the l
 ACKNOWLEDGED: Final = WriteResult(WriteOutcome.ACKNOWLEDGED)
 
 # The key and the value of the write with this number.
-Entry: TypeAlias = Callable[[int], tuple[bytes, bytes]]
+type Entry = Callable[[int], tuple[bytes, bytes]]
 
 
 @dataclass(slots=True)

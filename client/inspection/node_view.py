@@ -170,7 +170,7 @@ class NodeView:
         """What a quota of 100% is. Compression does not raise it."""
         return self.number("maxmemory") if "compression_enabled" in self.info else self.data_bytes_max
 
-    def room_for(self, source: "NodeView") -> int:
+    def room_for(self, source: NodeView) -> int:
         """`data_bytes_max` for data like that of `source`. An empty node cannot know how it compresses."""
         if not self.number("compression_enabled"):
             return self.data_bytes_max

@@ -31,7 +31,7 @@ class Announcement:
         """
         try:
             view = await observe(primary, ANSWER_MS, even_loading=True)
-        except (NoAnswer, BadView):
+        except NoAnswer, BadView:
             return
 
         replicas = [line.address for line in view.lines if line.primary_id and not line.failed]

@@ -84,7 +84,7 @@ class SnapshotFile:
         """The slots that the second pass of a restore takes from it."""
         return () if self.known is None else self.known.stray_ranges
 
-    def pieces(self, most_bytes: int) -> Generator[bytes, None, None]:
+    def pieces(self, most_bytes: int) -> Generator[bytes]:
         """Its content. The checksum is verified after the last piece, so that one download is enough.
 
         Raises:
@@ -101,7 +101,7 @@ class SnapshotFile:
                 f"{self.path} was changed since it was written: its checksum differs. Use another copy"
             )
 
-    def _read(self, most_bytes: int) -> Generator[bytes, None, None]:
+    def _read(self, most_bytes: int) -> Generator[bytes]:
         if isinstance(self.files, StoredFiles):
             assert isinstance(self.path, S3Url)
             yield from read_object(self.files.store, self.path, self.files.keys, most_bytes)

@@ -21,7 +21,7 @@ from node.engine.data.rdb_rewriter import Rewriter
 from node.snapshots.slot_marks import MARKS_FIELD
 
 
-def decode(part: SnapshotFile, decoder: Decoder, piece_bytes: int = READ_BYTES) -> Generator[int, None, None]:
+def decode(part: SnapshotFile, decoder: Decoder, piece_bytes: int = READ_BYTES) -> Generator[int]:
     """Feeds the file to the decoder, and yields the size of each piece."""
     try:
         with closing(part.pieces(piece_bytes)) as pieces:

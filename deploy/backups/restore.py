@@ -298,7 +298,7 @@ async def _fill(
         close_all(primaries)
     _warn(primaries, source, strays, reporter)
     _summarize(primaries, source, reporter)
-    return list(map(_Filled.of, primaries, had_keys))
+    return list(map(_Filled.of, primaries, had_keys, strict=False))
 
 
 def _warn(primaries: Sequence[Primary], source: BackupSource, strays: int, reporter: Reporter) -> None:

@@ -35,7 +35,7 @@ async def begin_salvage(address: Address, reporter: Reporter) -> list[Primary]:
     try:
         if not majority_problem((await observe(address, TIMEOUT_MS)).info):
             return []
-    except (NoAnswer, BadView):
+    except NoAnswer, BadView:
         return []  # the ordinary backup meets the same error, and explains it
     survey = await survey_members(address)
     survivors = find_survivors(list(survey.reports.values()))

@@ -106,7 +106,10 @@ class PlainScreen:
     def rows(self, headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
         """Prints a table of texts."""
         widths = [max(map(len, column)) for column in zip(headings, *rows, strict=True)]
-        texts = [" " + "  ".join(map(str.ljust, cells, widths)).rstrip() for cells in (headings, *rows)]
+        texts = [
+            " " + "  ".join(map(str.ljust, cells, widths, strict=False)).rstrip()
+            for cells in (headings, *rows)
+        ]
         self.note("\n".join(["", *texts, ""]))
 
 

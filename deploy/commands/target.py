@@ -114,7 +114,7 @@ def _holds_cluster(directory: Path) -> bool:
     """A start that was refused leaves only a lock and a log. A damaged cluster may lack its record."""
     try:
         return any(each.name == "cluster.json" or each.match("node-*") for each in directory.iterdir())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return directory.is_symlink()  # to a disk that is not mounted
     except OSError:  # it is another user's, unless we cannot even see into the working directory
         return os.path.lexists(directory)

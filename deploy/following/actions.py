@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
 from client.call import Refused
 from client.errors import Failed
@@ -17,8 +17,6 @@ from client.topology import Address
 from deploy.following.follower import RETRY_S, FollowProgress, progress_of, require_follow
 from deploy.following.sample import SampledKey
 from deploy.following.side import Layout, Side, Words
-
-T = TypeVar("T")
 
 RETRY_PAUSE_MS: Final = 100
 
@@ -82,16 +80,16 @@ class Compare:
     keys: Sequence[SampledKey]
 
 
-Action: TypeAlias = Survey | Send | Sleep | Inspect | Choose | Compare
-Steps: TypeAlias = Generator[Action, Any, T]
+type Action = Survey | Send | Sleep | Inspect | Choose | Compare
+type Steps[T] = Generator[Action, Any, T]
 
 
 @dataclass(frozen=True, slots=True)
-class Done(Generic[T]):
+class Done[T]:
     result: T
 
 
-class Core(Generic[T]):
+class Core[T]:
     """Runs a procedure one action at a time.
 
     Attributes:

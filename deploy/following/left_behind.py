@@ -66,7 +66,7 @@ async def foreign_type(server: Layout) -> str:
 
 async def _pages(
     side: Side, node: NodeView, select: list[Words], *options: str
-) -> AsyncGenerator[list[bytes], None]:
+) -> AsyncGenerator[list[bytes]]:
     """The replies to SCAN that have keys."""
     cursor = b"0"
     while True:

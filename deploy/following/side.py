@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -24,8 +24,6 @@ from deploy.operations.monitor import read_monitor
 from gossip.slots import SLOT_COUNT
 from node.engine.structures.whole_databases import prefix_of
 
-T = TypeVar("T")
-R = TypeVar("R")
 Words = Sequence[bytes | str | int]
 
 COMMAND_TIMEOUT_MS: Final = 20_000  # FOLLOW START probes the source, and waits for all nodes
@@ -237,7 +235,7 @@ def used_databases(side: Layout, node: NodeView) -> list[int]:
     return sorted(spread | set(filter(side.is_whole_database, whole)))
 
 
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[R]]) -> list[R]:
+async def for_each[T, R](items: Iterable[T], work: Callable[[T], Awaitable[R]]) -> list[R]:
     """Runs `work` on all items concurrently, each to its end. Then raises the first Failed, if any."""
     results: dict[int, R] = {}
     errors: list[Failed] = []

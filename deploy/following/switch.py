@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from random import Random
-from typing import TypeVar
 
 import trio
 
@@ -28,15 +27,13 @@ from deploy.following.sample import choose, differences
 from deploy.following.side import Side, for_each, survey
 from deploy.following.switch_core import SwitchCore, Switched, SwitchOptions
 
-T = TypeVar("T")
-
 
 async def switch(source: Side, follower: Side, options: SwitchOptions) -> Switched:
     """Makes `follower` take the writes, and leaves `source` fenced. See SwitchCore."""
     return await run(SwitchCore(source, follower, options, Random()))
 
 
-async def run(core: Core[T]) -> T:
+async def run[T](core: Core[T]) -> T:
     """Performs a core's actions. On cancellation, the core gets one Failed and then runs to its end.
 
     Raises:

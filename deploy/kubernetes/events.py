@@ -11,7 +11,7 @@ import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -23,7 +23,7 @@ from node.cluster.health import ClusterHealth
 
 log = logging.getLogger("grapevine.pod")
 
-Record: TypeAlias = Callable[[str, str], None]
+type Record = Callable[[str, str], None]
 """Records an event, given a reason from REASONS and a message."""
 
 REASONS: Final = {

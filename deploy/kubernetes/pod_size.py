@@ -40,7 +40,7 @@ def size_of(container: Mapping[str, Any], settings: Mapping[str, str]) -> NodeSi
         share_bytes = limit_bytes * int(given.get("memory-percent", 0)) // 100
         tiering_bytes = _parameter("tiering-max-bytes", given.get("tiering-max-bytes", "0"))
         return node_size(given.get("maxmemory", str(share_bytes)), limit_bytes, tiering_bytes)
-    except (ConfigError, ValueError):
+    except ConfigError, ValueError:
         return None
 
 

@@ -10,7 +10,7 @@ import itertools
 import logging
 import random
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -18,7 +18,6 @@ from client.call import Refused
 
 log = logging.getLogger("grapevine.kubernetes")
 
-T = TypeVar("T")
 
 ATTEMPT_S: Final = 10.0
 LIMIT_S: Final = 15.0  # for all attempts; half of a pod's default grace period
@@ -57,7 +56,7 @@ class ApiError(Refused):
         return not self.transient and self.status != 401
 
 
-async def with_retries(attempt: Callable[[], Awaitable[T]], limit_s: float | None = None) -> T:
+async def with_retries[T](attempt: Callable[[], Awaitable[T]], limit_s: float | None = None) -> T:
     """Calls `attempt` until it succeeds, with exponential backoff and jitter.
 
     Args:

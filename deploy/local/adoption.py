@@ -6,7 +6,7 @@ identified by the lock that it holds on its directory.
 
 import signal
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -50,7 +50,7 @@ class Adopted:
         return self.returncode
 
 
-Running: TypeAlias = trio.Process | Adopted
+type Running = trio.Process | Adopted
 
 
 def find_running(plan: ClusterPlan, record: ClusterRecord) -> dict[str, ProcessKey]:
@@ -88,7 +88,7 @@ def _lock_holders(lock: Path) -> list[int]:
     inode = lock.stat().st_ino
     try:
         lines = [line.split() for line in (PROC / "locks").read_text().splitlines()]
-    except (FileNotFoundError, PermissionError):  # as under gVisor. Only a holder keeps the file open
+    except FileNotFoundError, PermissionError:  # as under gVisor. Only a holder keeps the file open
         written = lock.read_bytes().strip()  # a member's pid. A launcher writes none
         return [int(written)] if written.isdigit() else sorted(int(each.name) for each in PROC.glob("[0-9]*"))
     return [int(line[4]) for line in lines if line[1] == "FLOCK" and line[5].rpartition(":")[2] == str(inode)]

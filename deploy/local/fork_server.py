@@ -144,7 +144,7 @@ class ForkServer:
             try:
                 self._end.send(json.dumps({"words": list(words), "log": str(log)}).encode())
                 answer = await self._answered.receive()
-            except (trio.EndOfChannel, ConnectionError):
+            except trio.EndOfChannel, ConnectionError:
                 raise ForkServerDied("the fork server has died") from None
         if "error" in answer:
             raise OSError(answer["error"], os.strerror(answer["error"]), str(log))

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import TypeVar
 
 from client.errors import Failed
 from client.ports import BUS_OFFSET
@@ -19,8 +18,6 @@ from node.acl.user_lists import all_users
 from node.config.config import ConfigError
 from node.config.key_file import load_keyring
 from node.persistence.file_keys import FileKeys
-
-T = TypeVar("T")
 
 
 def read_state(plan: ClusterPlan, process: ProcessPlan) -> SavedState | None:
@@ -42,11 +39,11 @@ def state_shows(plan: ClusterPlan, process: ProcessPlan, holds: Callable[[SavedS
     try:
         state = read_state(plan, process)
         return state is not None and holds(state)
-    except (Failed, ValueError):
+    except Failed, ValueError:
         return True  # the node reports a wrong key or a damaged file itself
 
 
-def from_readable_states(plan: ClusterPlan, read: Callable[[SavedState], T]) -> Iterator[T]:
+def from_readable_states[T](plan: ClusterPlan, read: Callable[[SavedState], T]) -> Iterator[T]:
     """What `read` finds in each state file. The node reports one that is damaged."""
     for process in plan.processes():
         with suppress(Failed, ValueError):

@@ -87,7 +87,7 @@ async def order(directory: Path, *words: str) -> bool:
     try:
         with closing(LauncherLink.connect(directory)) as link, trio.fail_after(STEP_S):
             refusal = await link.ask(Login(), *words)
-    except (ConnectionResetError, BrokenPipeError):  # 0.12 reads only short messages, and none from root
+    except ConnectionResetError, BrokenPipeError:  # 0.12 reads only short messages, and none from root
         return False
     except (OSError, trio.TooSlowError) as error:
         raise Failed(

@@ -43,7 +43,7 @@ def _stat_fields(pid: int) -> list[str] | None:
     """
     try:
         text = (PROC / str(pid) / "stat").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     return text.rpartition(")")[2].split()
 
@@ -52,7 +52,7 @@ def boot_id() -> str:
     """Differs after each boot. Empty if /proc shows only processes, as with systemd's ProcSubset=pid."""
     try:
         return (PROC / "sys/kernel/random/boot_id").read_text().strip()
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         # gVisor has no such id, but each of its sandboxes mounts /proc anew.
         return f"mounted at {PROC.stat().st_ctime_ns}" if (PROC / "sys").exists() else ""
 
@@ -186,5 +186,5 @@ def command_line(pid: int) -> list[str]:
 def _arguments(pid: int) -> bytes:
     try:
         return (PROC / str(pid) / "cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return b""

@@ -79,5 +79,5 @@ def _outward_hosts(plan: ClusterPlan) -> tuple[str, str]:
         for_clients = config.text("cluster-announce-ip") or reachable(addresses_to_bind(config))
         is_hidden = member_bind_of(plan, config) == LOCAL_HOST
         return for_clients, LOCAL_HOST if is_hidden else announced(config, "node").host
-    except (ConfigError, StartError):  # the file has changed since the processes read it
+    except ConfigError, StartError:  # the file has changed since the processes read it
         return LOCAL_HOST, LOCAL_HOST

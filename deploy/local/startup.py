@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 STARTS_AT_ONCE: Final = 16  # on a crowded machine. The first ones should include the voters
 START_TURN_S: Final = 1  # the longest time that one starting process delays the next
 
-Confirm: TypeAlias = Callable[[Sequence[Address]], Awaitable[Sequence[str]]]
+type Confirm = Callable[[Sequence[Address]], Awaitable[Sequence[str]]]
 
 
 class Startup:

@@ -120,7 +120,7 @@ def _names_in(certificate: x509.Certificate) -> set[str]:
 def _fits_key(certificate: x509.Certificate, key_file: Path) -> bool:
     try:
         key = serialization.load_pem_private_key(key_file.read_bytes(), None)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return False
     except TypeError:  # it has a passphrase, so only the process can tell
         return True

@@ -113,7 +113,7 @@ class Layout:
         if self.subnet:
             try:
                 IPv4Network(self.subnet)[ROUTER_OFFSET + self.nodes + 1]
-            except (ValueError, IndexError):
+            except ValueError, IndexError:
                 raise PlanError(
                     f"--subnet {self.subnet}: choose an IPv4 network with room for {self.nodes} nodes, such"
                     f" as {SUBNET}"

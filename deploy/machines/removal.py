@@ -161,7 +161,7 @@ class _Removal:
                 [each for each in views if each.id not in leaving],
                 self.reporter,
             )
-        except (Failed, Interrupted):
+        except Failed, Interrupted:
             await self._end_with(self.before)
             raise
         try:

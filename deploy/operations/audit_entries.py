@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from client.call import connect
 from client.connection import NoAnswer
@@ -16,7 +16,7 @@ ROWS_MAX: Final = 200
 ENTRIES_MAX: Final = 10_000  # of all members together
 SAME_MS: Final = 2_000  # lines of different processes within this time may be about one request
 
-Line: TypeAlias = tuple[str, bool, Entry]
+type Line = tuple[str, bool, Entry]
 """The process, whether clients pass through it (a router or a console), and its entry."""
 
 

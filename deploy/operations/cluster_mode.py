@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -43,7 +43,7 @@ CHANGES: Final = (
     "the ports for plain clients keep working while there is one shard. Each node restarts once",
 )
 
-Views: TypeAlias = Mapping[Address, NodeView]
+type Views = Mapping[Address, NodeView]
 
 
 class _Unanswered(Failed):

@@ -308,7 +308,7 @@ async def _ask(node: Connection, change: KindChange, *words: bytes | str) -> Rep
         await trio.sleep(POLL_S)
 
 
-async def _together(works: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
+async def _together[T](works: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
     """The results in order. The first failure cancels the others."""
     results: dict[int, T] = {}
 

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from itertools import chain
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 import trio
 
@@ -46,7 +46,7 @@ _CLASS_MEMBER: Final = re.compile(
     rb"(?P<first>%b|[^\\])-(?P<last>%b|[^\\])|%b|\\." % (_HEX, _HEX, _HEX), re.DOTALL
 )
 
-Progress: TypeAlias = Callable[[str, float], None]
+type Progress = Callable[[str, float], None]
 
 
 def glob_of(pattern: bytes) -> bytes:

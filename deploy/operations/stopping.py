@@ -67,7 +67,7 @@ async def fails_last_snapshot(address: Address, shutdown: Sequence[str] | None =
         while await find_unsaved(address) is Unsaved.SAVING:  # noqa: ASYNC110 - another process
             await trio.sleep(POLL_INTERVAL_S)
         info = parse_info(await call(address, "INFO", "persistence"), address)
-    except (Failed, NoAnswer, BadView):
+    except Failed, NoAnswer, BadView:
         return False
     return info.get("rdb_last_bgsave_status") == "err"
 
@@ -152,7 +152,7 @@ class SaveProgress:
         """Whether the node's snapshot has got more keys since the last call."""
         try:
             info = parse_info(await call(address, "INFO", "persistence"), address)
-        except (NoAnswer, BadView):
+        except NoAnswer, BadView:
             return False
 
         before = self._written_keys.get(address)

@@ -11,11 +11,11 @@ import json
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import yaml
 
-Object: TypeAlias = dict[str, Any]
+type Object = dict[str, Any]
 _KNOWN: Final = frozenset(
     {"apiVersion", "kind", "resources", "configMapGenerator", "images", "replicas", "patches"}
 )

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from manage.group_reconciler import GroupReconciler
 from manage.settings import ACCOUNT
@@ -14,7 +14,6 @@ from manage.state import Group, ManagerState
 from manage.wire.faults import Fault, bad_value
 from manage.wire.model import Values
 
-T = TypeVar("T")
 _ID: Final = re.compile(r"[a-z](-?[a-z0-9])*")
 
 
@@ -79,8 +78,8 @@ class Request:
             self.state.tags[key] = self.state.tags.get(key, {}) | read_tags(tags)
 
 
-Handler: TypeAlias = Callable[[Request], Values | None]
-Handlers: TypeAlias = dict[str, Handler]
+type Handler = Callable[[Request], Values | None]
+type Handlers = dict[str, Handler]
 
 
 def check_available(group: Group, fault: str, subject: str = "", *, or_failed: bool = False) -> None:
@@ -96,7 +95,7 @@ def check_changeable(request: Request, group: Group, fault: str, subject: str = 
         check_available(group, fault, subject)
 
 
-def find_in(table: Mapping[str, T], name: str, fault: str, noun: str) -> T:
+def find_in[T](table: Mapping[str, T], name: str, fault: str, noun: str) -> T:
     """The resource of this name. Raises that Fault if there is none."""
     if name not in table:
         raise Fault(fault, f"{noun} {name} not found.")

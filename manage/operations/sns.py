@@ -184,7 +184,7 @@ def send(request: Request) -> Values:
         try:
             by_protocol = json.loads(text)
             text = str(by_protocol.get("http", by_protocol["default"]))
-        except (ValueError, KeyError, AttributeError):
+        except ValueError, KeyError, AttributeError:
             raise _invalid('MessageStructure: the Message must be a JSON object with a "default"') from None
     message_id = publish(request.state, request.now_s, arn, request.text("Subject"), text)
     for name, each in request.arguments.get("MessageAttributes", {}).items():

@@ -12,7 +12,7 @@ import secrets
 import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import parse_qsl
 
 from manage.audit import audited
@@ -31,7 +31,7 @@ FIELDS_MAX: Final = 10_000
 LINKS: Final = ("ConfirmSubscription", "Unsubscribe")
 SNS_VERSION: Final = "2010-03-31"
 
-Perform: TypeAlias = Callable[[str, str, Values, str], Awaitable[Values | None]]
+type Perform = Callable[[str, str, Values, str], Awaitable[Values | None]]
 """Carries out an operation: service, operation, arguments, region. May raise a Fault."""
 
 

@@ -6,14 +6,14 @@ import base64
 import binascii
 import json
 from datetime import UTC, datetime
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 import cbor2
 
 from manage.wire.faults import Fault
 from manage.wire.model import AwsService, Shape, Values
 
-Kind: TypeAlias = Literal["json", "cbor"]
+type Kind = Literal["json", "cbor"]
 CONTENT_TYPES: Final = {"json": "application/x-amz-json-1.0", "cbor": "application/cbor"}
 
 
@@ -48,7 +48,7 @@ def _read(shape: Shape, value: Any) -> Any:
         case "timestamp", int() | float():
             try:
                 return datetime.fromtimestamp(value, UTC)
-            except (ValueError, OverflowError, OSError):
+            except ValueError, OverflowError, OSError:
                 raise Fault("SerializationException", f"{value} is not a time in Unix seconds") from None
         case "timestamp", str():
             try:

@@ -8,7 +8,7 @@ import math
 import re
 from collections.abc import Mapping
 from functools import cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import botocore.session
 from botocore.exceptions import UnknownServiceError
@@ -16,8 +16,8 @@ from botocore.validate import ParamValidator
 
 from manage.wire.faults import Fault, bad_value
 
-Shape: TypeAlias = Any  # botocore has no types
-Values: TypeAlias = dict[str, Any]
+type Shape = Any  # botocore has no types
+type Values = dict[str, Any]
 
 PAGE: Final = 100
 PAGE_LEAST: Final = 20  # of MaxRecords, where the model names no limits
@@ -102,7 +102,7 @@ def _read_marker(marker: str | None) -> int:
         return 0
     try:
         return int(base64.urlsafe_b64decode(marker))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise bad_value(f"Marker {marker!r} did not come from an earlier answer") from None
 
 

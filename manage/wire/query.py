@@ -81,7 +81,7 @@ def _scalar(kind: str, text: str, place: str) -> Any:
                 return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
             case "blob":
                 return base64.b64decode(text, validate=True)
-    except (ValueError, KeyError, binascii.Error):
+    except ValueError, KeyError, binascii.Error:
         raise bad_value(f"{place} is {text!r}, which is not a valid {kind}") from None
     return text
 

@@ -294,7 +294,7 @@ class ClusterUsers:
                 marked = users.record_unfinished(changes, lines)
             try:
                 await self._decide_all(batch)
-            except (ChangeRefused, NoMajority):
+            except ChangeRefused, NoMajority:
                 if not batch.has_begun:
                     with _recording():
                         users.record_refused(marked, lines)

@@ -13,7 +13,7 @@ import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from client.resp import as_bytes
 from node.config.config_file import BLANKS, split_rules, split_words
@@ -32,7 +32,7 @@ _DATABASE_MAX: Final = 2**31 - 1
 _KEY_ACCESS: Final = re.compile(r"%(R|W|RW|WR)(?:~|\Z)", re.IGNORECASE)
 
 # Maps a command's name to its number in the engine.
-NumberOf: TypeAlias = Callable[[str], int]
+type NumberOf = Callable[[str], int]
 
 MODULE_CATEGORIES: Final = ("bloom", "json", "search")
 CATEGORIES: Final = (

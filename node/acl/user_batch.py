@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -17,7 +17,7 @@ from gossip.register import ChangeRefused, NoMajority
 RETRY_S: Final = 0.25
 WAITING: Final = "not applied: an ACL LOAD or DELUSER still waits for a majority. See grapevine status"
 
-Decide: TypeAlias = Callable[[str, Callable[[str | None], str]], Awaitable[str | None]]
+type Decide = Callable[[str, Callable[[str | None], str]], Awaitable[str | None]]
 
 log = logging.getLogger("grapevine.acl")
 

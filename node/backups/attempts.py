@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -16,10 +16,8 @@ TRY_FOR_S: Final = 120.0  # how long to retry until all shards can begin
 RETRY_INTERVAL_S: Final = 0.5
 RESTARTS_MAX: Final = 3  # of a download that has outlasted TRY_FOR_S
 
-Result = TypeVar("Result")
 
-
-async def with_snapshots(
+async def with_snapshots[Result](
     connect: Callable[[], Awaitable[Sequence[Primary]]],
     receive: Callable[[Sequence[Primary]], Awaitable[Result]],
     on_retry: Callable[[str], None],

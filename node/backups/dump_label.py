@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from node.replication.history import StreamPosition
 
@@ -30,7 +30,7 @@ class Point(NamedTuple):
         return self == other or self.is_after(other)
 
 
-Position: TypeAlias = Mapping[str, Point]
+type Position = Mapping[str, Point]
 """The points of a cluster's shards, by their ids."""
 
 NOWHERE: Final = Point(-1, -1)
@@ -72,5 +72,5 @@ class DumpLabel:
         try:
             plain = json.loads(aux[LABEL_FIELD])
             return cls(parse_position(plain["position"]), tuple(map(str, plain["replaces"])))
-        except (KeyError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
+        except KeyError, ValueError, TypeError, AttributeError, OverflowError, RecursionError:
             return cls(position_of(StreamPosition.from_facts(aux)))

@@ -123,7 +123,7 @@ class ObjectStore:
                 return objects, prefixes
             more = {"ContinuationToken": page["NextContinuationToken"]}
 
-    def read(self, url: S3Url, piece_bytes: int) -> Generator[bytes, None, None]:
+    def read(self, url: S3Url, piece_bytes: int) -> Generator[bytes]:
         """An object's content. After a broken connection, it continues where it stopped."""
         done_bytes, failures, rest = 0, 0, dict[str, Any]()
         while True:

@@ -127,7 +127,7 @@ async def run_job(job: Job) -> Result:
     last = output.decode(errors="replace").strip().rpartition("\n")[2]
     try:
         return Result(**json.loads(last))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return Result(
             error=f"the backup process ended with status {process.returncode}: {last or 'no output'}"
         )

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -43,7 +43,7 @@ KEPT_FIELDS: Final = (
 )
 AUX, FUNCTION, END = b"\xfa", b"\xf5", b"\xff"
 
-Write: TypeAlias = Callable[[bytes], Awaitable[object]]
+type Write = Callable[[bytes], Awaitable[object]]
 
 
 class ShardReader:

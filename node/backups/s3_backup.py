@@ -106,9 +106,7 @@ class S3Target:
                 self._store.delete(url, retry=False)
 
 
-def read_object(
-    store: ObjectStore, url: S3Url, keys: FileKeys, most_bytes: int
-) -> Generator[bytes, None, None]:
+def read_object(store: ObjectStore, url: S3Url, keys: FileKeys, most_bytes: int) -> Generator[bytes]:
     """The decrypted content of an object, in pieces of up to `most_bytes`.
 
     Raises:
@@ -124,7 +122,7 @@ def read_object(
             raise
 
 
-def _decrypted(stored: Generator[bytes, None, None], keys: FileKeys) -> Generator[bytes, None, None]:
+def _decrypted(stored: Generator[bytes], keys: FileKeys) -> Generator[bytes]:
     data = b""
     while len(data) < HEAD_BYTES and (piece := next(stored, b"")):
         data += piece

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.databases import COUNT_FIELD, DATABASES_MAX, SNAPSHOT_FIELD, USUAL_COUNT
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.rdb import CLUSTER_DATABASES, SLOTS_ARRIVING, SnapshotError
 from node.engine.data.translation import Translation
 
-Aux: TypeAlias = Mapping[bytes, bytes]
+type Aux = Mapping[bytes, bytes]
 
 NAMES_FIELD: Final = b"key-names-1"  # only in files that a tool has converted
 OWN_NAMES: Final = b"own"  # an export: no database is whole, whatever its setting says

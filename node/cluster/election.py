@@ -97,7 +97,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip.messages import NOTHING_STORED
 from gossip.pre_vote import Verdict
@@ -268,7 +268,7 @@ class Detach:
     """Leave the shard."""
 
 
-Action: TypeAlias = Replicate | StopStream | Propose | Lead | Withhold | Detach
+type Action = Replicate | StopStream | Propose | Lead | Withhold | Detach
 
 
 @dataclass(frozen=True, slots=True)

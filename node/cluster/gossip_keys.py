@@ -35,7 +35,7 @@ KEY_BYTES: Final = 32
 SEALING_STEPS: Final = (1, 2, 3)  # accept the key, encrypt with it, refuse plain messages
 
 
-def restore_choice(config: Config) -> "ChosenKeyFile":
+def restore_choice(config: Config) -> ChosenKeyFile:
     """Puts the key file that CONFIG SET chose in an earlier run into `config`. Call it before all else.
 
     Otherwise a process restarted with its old command line could come back without encryption. The choice
@@ -72,7 +72,7 @@ def _present_keys(config: Config) -> Keyring:
     return load_keyring(PARAMETER, gossip_key_file(config))
 
 
-def share_gossip_keys(config: Config, service: Service, users: "Users") -> None:
+def share_gossip_keys(config: Config, service: Service, users: Users) -> None:
     """Gives a new member a key, and lets it hand that over or take another cluster's.
 
     Raises:
@@ -104,7 +104,7 @@ def share_gossip_keys(config: Config, service: Service, users: "Users") -> None:
             raise StartError(f"cannot write the gossip key to {file}: {error.strerror}") from error
 
 
-def watch_gossip_keys(config: Config, service: Service, choice: "ChosenKeyFile") -> None:
+def watch_gossip_keys(config: Config, service: Service, choice: ChosenKeyFile) -> None:
     """Makes CONFIG SET gossip-key-file read the file, even if its name stays the same, and store its name.
 
     A change of encryption-key-file rewrites the state file. `service` must have locked the directory.

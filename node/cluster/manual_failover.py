@@ -67,7 +67,7 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
     role.election.forced = True
     try:
         decided = await role.service.propose(shard_register(shard.id), change)
-    except (ChangeRefused, NoMajority):
+    except ChangeRefused, NoMajority:
         if role.election.follows:  # otherwise a decision arrived meanwhile
             shard = role.election.shard
             role.replicate(Replicate(shard.id, shard.primary, shard.epoch))

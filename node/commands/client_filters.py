@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.context import process_of
@@ -14,7 +14,7 @@ from node.engine.requests.reply import ROUTER_NAME, CommandError
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
-Filter: TypeAlias = "Callable[[Session], bool]"
+type Filter = "Callable[[Session], bool]"
 
 SIBLING_NOTE: Final = "sibling"  # in Session.notes: from a router that shares this one's ports
 _TYPES: Final = {

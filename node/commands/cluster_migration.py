@@ -63,7 +63,7 @@ def _read_ranges(words: list[bytes]) -> Ranges:
     if len(words) % 2:
         raise CommandError(_ARITY)
     ranges: list[tuple[int, int]] = []
-    for first, last in sorted(map(read_range, words[::2], words[1::2])):
+    for first, last in sorted(map(read_range, words[::2], words[1::2], strict=False)):
         if ranges and first <= ranges[-1][1]:
             raise CommandError(f"ERR Slot {first} specified multiple times")
         ranges.append((ranges.pop()[0] if ranges and first == ranges[-1][1] + 1 else first, last))

@@ -21,7 +21,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from node.config.config_file import ConfigFile, UnreadableFile, split_rules, split_words, without_blanks
 from node.config.config_text import parameter_line, user_line
@@ -47,7 +47,7 @@ from node.config.redis_conf import (
 from node.config.redis_defaults import defaults_for
 from node.config.size_advice import size_advice
 
-Apply: TypeAlias = Callable[[Value], None]
+type Apply = Callable[[Value], None]
 _Rendered = TypeVar("_Rendered")
 
 REWRITE_MARK: Final = "# Set while running"

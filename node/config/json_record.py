@@ -6,22 +6,22 @@ import json
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from client.errors import Failed
 from node.config.config_file import replace_file
 
-Record = TypeVar("Record")
 
-
-def read_json_record(path: Path, make: Callable[..., Record], number: int, remedy: str) -> Record | None:
+def read_json_record[Record](
+    path: Path, make: Callable[..., Record], number: int, remedy: str
+) -> Record | None:
     """None if there is no such file. Raises Failed if it cannot be read, or has another format."""
     try:
         fields = json.loads(path.read_bytes())
         if fields.pop("format") != number:
             raise ValueError("another version of Grapevine wrote it")
         return make(**fields)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise Failed(f"cannot read {path}: {error.strerror}") from None

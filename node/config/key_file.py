@@ -23,7 +23,7 @@ FILE_BYTES_MAX: Final = 16_384
 OWN_KEYS_FILE: Final = "sealed.keys"  # in a member's directory
 
 
-def gossip_key_file(config: "Config") -> str:
+def gossip_key_file(config: Config) -> str:
     """The file that the owner has named, or else the member's own; '' if the cluster bus has no key."""
     own = Path(config.text("dir"), OWN_KEYS_FILE)
     return config.text("gossip-key-file") or (str(own) if own.exists() else "")

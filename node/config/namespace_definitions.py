@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from node.config.config_file import split_words
 from node.config.config_text import as_word, quote
@@ -64,7 +64,7 @@ class Definition(NamedTuple):
         return " ".join(filter(None, parts))
 
 
-Definitions: TypeAlias = Mapping[str, Definition | None]
+type Definitions = Mapping[str, Definition | None]
 """By name. None: NAMESPACE DEL has deleted a namespace that the configuration defines."""
 
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import ClassVar, Final, TypeAlias
+from typing import ClassVar, Final
 
-Value: TypeAlias = "int | bool | str | OutputLimits"
+type Value = "int | bool | str | OutputLimits"
 
 _UNITS = {
     "": 1, "b": 1,
@@ -53,7 +53,7 @@ class OutputLimit:
 
 
 # By client class: normal, slave (the old name of replica) and pubsub.
-OutputLimits: TypeAlias = Mapping[str, OutputLimit]
+type OutputLimits = Mapping[str, OutputLimit]
 _CLASSES = {"normal": "normal", "slave": "slave", "replica": "slave", "pubsub": "pubsub"}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 SCHEME: Final = "s3://"
 # Wider than AWS's rule for new buckets, because old buckets and other stores have such names.
@@ -50,7 +50,7 @@ class S3Url:
         return f"{SCHEME}{self.bucket}/{self.key}".removesuffix("/")
 
 
-Location: TypeAlias = Path | S3Url
+type Location = Path | S3Url
 
 
 def parse_location(text: str) -> Location:

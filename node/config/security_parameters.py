@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_network
-from typing import ClassVar, Final, TypeAlias
+from typing import ClassVar, Final
 
 from node.config.config_file import split_words
 from node.config.config_text import quote
@@ -26,7 +26,7 @@ from node.config.rate_limits import RATE_LIMITS, RateLimits
 
 _TEXT: Final = Kind()
 
-Network: TypeAlias = "IPv4Network | IPv6Network"
+type Network = "IPv4Network | IPv6Network"
 
 
 def read_network(word: str) -> Network:

@@ -36,7 +36,7 @@ def is_permitted(name: str) -> bool:
             return True
         words = [sys.executable, "-I", "-S", "-c", _PROBE.format(call=_PROBES[name])]
         return subprocess.run(words, stdin=subprocess.DEVNULL, timeout=_PROBE_S, check=False).returncode == 0
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
 
 

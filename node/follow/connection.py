@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol
 
 from client.resp import ErrorReply, ProtocolError, Reply, ReplyParser, encode_command
 from client.topology import Address, parse_fields
@@ -28,7 +28,7 @@ class Pipe(Protocol):
     def close(self) -> None: ...
 
 
-Dial: TypeAlias = Callable[[Address, str], Awaitable[Pipe]]
+type Dial = Callable[[Address, str], Awaitable[Pipe]]
 """Connects within REPLY_MS, with `FollowSetting.tls`, or raises OSError."""
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip.slots import SLOT_COUNT
 
-SlotSet: TypeAlias = int
+type SlotSet = int
 ALL_SLOTS: Final[SlotSet] = (1 << SLOT_COUNT) - 1
 # Every shard of a source sends what belongs to its whole cluster. The copy comes from this slot's owner.
 CLUSTER_WIDE_SLOT: Final = 0

@@ -330,7 +330,7 @@ class SourceLink:
             finally:
                 commands = stream.filter.take()
                 self._apply(session, commands)
-        except (CannotFollow, MemoryError):
+        except CannotFollow, MemoryError:
             positions.void(self.slots)
             raise
         if stream.slots != self.slots:

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Collection
 from functools import partial
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from node.engine.data.survey import count_wholes
 from node.engine.requests.followed_stream import CannotFollow, StreamFilter
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.follow")
 
-Commands: TypeAlias = list[tuple[int, list[bytes]]]
+type Commands = list[tuple[int, list[bytes]]]
 INVALIDATED_TAGS: Final = b"\0invalidated "  # node/engine/data/tag_metadata.pyx
 
 

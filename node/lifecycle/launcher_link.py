@@ -60,7 +60,7 @@ class LauncherLink:
 
         try:
             return [str(word) for word in json.loads(message)]
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise ConnectionResetError("the other process has ended the conversation") from None
 
     def close(self) -> None:

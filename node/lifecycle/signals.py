@@ -4,14 +4,10 @@ import logging
 import os
 import signal
 from collections.abc import Awaitable, Callable
-from typing import TypeVar, TypeVarTuple
 
 import trio
 
 log = logging.getLogger("grapevine.node")
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 
 def outlive_terminal() -> None:
@@ -27,11 +23,10 @@ def obey_while_starting() -> None:
     signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
 
 
-def run_to_end(main: Callable[[*Ts], Awaitable[T]], *args: *Ts, mendable: tuple[type[Exception], ...]) -> T:
+def run_to_end[*Ts, T](
+    main: Callable[[*Ts], Awaitable[T]], *args: *Ts, mendable: tuple[type[Exception], ...]
+) -> T:
     """Like `trio.run`, but an error that a user can fix is raised bare, without an exception group.
-
-    Trio wraps the exceptions of its tasks in groups. `except*` does not help: Python 3.11.2 wraps an
-    exception that is raised in such a block again.
 
     Args:
         mendable: the types of the errors that a user can fix.

@@ -13,7 +13,7 @@ import os
 import resource
 import struct
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from node.config.config import SetError
 from node.engine.memcached.conversation import MemcachedSession
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from node.engine.memcached.conversation import Memcached
     from node.engine.requests.session import Session
 
-Figures: TypeAlias = Iterable[tuple[str, object]]
+type Figures = Iterable[tuple[str, object]]
 
 _BAD_FORMAT: Final = b"CLIENT_ERROR bad command line format\r\n"
 _MEGABYTE: Final = 1 << 20

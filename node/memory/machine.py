@@ -22,7 +22,7 @@ class MachineLimit:
         """None if a sandbox hides the figures, as systemd's ProcSubset=pid does."""
         try:
             total_bytes = _field_bytes(meminfo.read_bytes(), b"MemTotal")
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             return None
         return cls(total_bytes, meminfo) if total_bytes else None
 

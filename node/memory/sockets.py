@@ -31,7 +31,7 @@ def _count_descriptors(process: Path) -> int:
     """Before Linux 6.2 the directory has no size. The table of descriptors then gives a bound."""
     try:
         return (process / "fd").stat().st_size or _table_size(process)
-    except (FileNotFoundError, ProcessLookupError, PermissionError):  # it has ended, or is another user's
+    except FileNotFoundError, ProcessLookupError, PermissionError:  # it has ended, or is another user's
         return 0
 
 

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -56,7 +56,7 @@ class HttpResponse:
     headers: tuple[tuple[str, str], ...] = ()
 
 
-Page: TypeAlias = Callable[[HttpRequest], Awaitable[HttpResponse]]
+type Page = Callable[[HttpRequest], Awaitable[HttpResponse]]
 
 
 async def serve_http(

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
 
 async def serve_pages(
-    process: "ProcessContext",
-    more: "Mapping[str, Page] | None" = None,
+    process: ProcessContext,
+    more: Mapping[str, Page] | None = None,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from client.user_figures import user_fields
 from node.databases import database_fields, prefix_fields
@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.context import ProcessContext
 
-Fields: TypeAlias = Iterator[tuple[str, object]]
-Section: TypeAlias = str | Iterable[tuple[str, object]]  # finished lines, or fields
+type Fields = Iterator[tuple[str, object]]
+type Section = str | Iterable[tuple[str, object]]  # finished lines, or fields
 
 LOCAL: Final = "local"  # as an argument of INFO: a proxy leaves out the primaries' figures
 _ACCOUNT_FIELDS: Final = tuple(f"mem_account_{name}" for name in Usage._fields)
@@ -65,7 +65,7 @@ class _Long(NamedTuple):
     steps: Steps[Section]
 
 
-_Source: TypeAlias = "Callable[[ProcessContext], Section | _Long]"
+type _Source = "Callable[[ProcessContext], Section | _Long]"
 
 
 class MemoryAccount(NamedTuple):

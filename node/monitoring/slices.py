@@ -1,15 +1,11 @@
 """Runs the steps of a report in a trio task."""
 
-from typing import TypeVar
-
 import trio
 
 from node.engine.requests.steps import Steps, in_slices
 
-T = TypeVar("T")
 
-
-async def run_in_slices(steps: Steps[T]) -> T:
+async def run_in_slices[T](steps: Steps[T]) -> T:
     """Returns the result of the steps. Clients are served between the slices."""
     slices = in_slices(steps)
     try:

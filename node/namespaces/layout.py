@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 from client.resp import as_bytes
 from node.config.config_text import quote
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.engine.namespaces.limits import Limits
 
-Place: TypeAlias = tuple[int, tuple[bytes, ...]]  # one of the node's databases, and prefixes in it
+type Place = tuple[int, tuple[bytes, ...]]  # one of the node's databases, and prefixes in it
 
 
 class Layout(NamedTuple):

@@ -21,7 +21,7 @@ import logging
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.state import replace_file
@@ -42,7 +42,7 @@ RETRY_MS: Final = 1_000
 NAMESPACES_FIELD: Final = b"namespaces-1"
 NAMESPACES_COMMAND: Final = (b"REPLCONF", b"capa", NAMESPACES_FIELD, b"capa")
 
-Edit: TypeAlias = Callable[[Definitions], Definitions]
+type Edit = Callable[[Definitions], Definitions]
 """Makes the new changes from the present ones, or raises BadValue. A vote may call it several times."""
 
 log = logging.getLogger("grapevine.node")

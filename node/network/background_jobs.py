@@ -16,7 +16,7 @@ import os
 import socket
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol
 
 import trio
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.jobs")
 
-Job: TypeAlias = Callable[[], Awaitable[Reply]]
+type Job = Callable[[], Awaitable[Reply]]
 
 JOBS_MAX: Final = 64
 URGENT_MAX: Final = 16  # more urgent jobs at once would be a bug
@@ -120,7 +120,7 @@ def _connected(host: str, port: int, limit_s: float) -> socket.socket:
         raise
 
 
-_Order: TypeAlias = "tuple[Session, Job] | tuple[None, Callable[[], Awaitable[None]]]"
+type _Order = "tuple[Session, Job] | tuple[None, Callable[[], Awaitable[None]]]"
 
 
 class BackgroundJobs:

@@ -9,18 +9,17 @@ The pool has no clock and no socket of its own, so it also runs in the simulator
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 
 class Closable(Protocol):
     def abandon(self) -> None: ...
 
 
-Line = TypeVar("Line", bound=Closable)
 Answer = TypeVar("Answer")
 
 
-class ConnectionPool(Generic[Line]):
+class ConnectionPool[Line: Closable]:
     """Idle connections by key. A request has one to itself, so the callers limit their number."""
 
     def __init__(self) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
-from typing import Final, TypeAlias
+from typing import Final
 
 import h11
 import trio
@@ -42,7 +42,7 @@ class Response:
     headers: Mapping[str, str] = field(default_factory=dict)
 
 
-Answer: TypeAlias = Callable[[RawRequest], Awaitable[Response]]
+type Answer = Callable[[RawRequest], Awaitable[Response]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +100,7 @@ class _Server:
                 exchange = _Exchange(stream, client, self._limits)
                 while await exchange.answer_next(partial(self._answer_on, scope)):
                     scope.deadline = trio.current_time() + self._limits.next_request_s
-            except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
+            except OSError, trio.BrokenResourceError, trio.ClosedResourceError:
                 pass  # the client has disconnected
             finally:
                 self._close(scope)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -24,7 +24,7 @@ ASKED_AT_ONCE: Final = 64
 OLDER: Final = "older"
 SILENT: Final = "silent"
 
-Answer: TypeAlias = Mapping[str, str] | str
+type Answer = Mapping[str, str] | str
 """The member's reason for each name that it refuses; or OLDER or SILENT."""
 
 log = logging.getLogger("grapevine.cluster")

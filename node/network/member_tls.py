@@ -15,7 +15,7 @@ import socket
 import ssl
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -49,7 +49,7 @@ _FILES: Final = (  # each group of files is reloaded together
     ("encryption-key-file",),
 )
 _POLL_INTERVAL_MS: Final = 10_000 // IDLE_BEAT_MS * IDLE_BEAT_MS  # between two checks of the files
-_Stamp: TypeAlias = "tuple[int, int] | None"
+type _Stamp = "tuple[int, int] | None"
 
 
 _present: TlsContext | None = None
@@ -234,6 +234,6 @@ def _stamp(path: str) -> _Stamp:
         return None
     try:
         found = Path(path).stat()
-    except (OSError, ValueError):  # no file has that name at the moment; the loaded contents stay in use
+    except OSError, ValueError:  # no file has that name at the moment; the loaded contents stay in use
         return None
     return found.st_ino, found.st_mtime_ns

@@ -12,7 +12,7 @@ from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.replication.history import StreamPosition
 from node.snapshots.disk import Files, FreshFile
@@ -22,7 +22,7 @@ PATIENCE_LOOKS: Final = 6  # the primary's rule falls due at about the same time
 SAMPLES_MAX: Final = 1024
 COPY_BYTES: Final = 1 << 20
 
-Stamps: TypeAlias = dict[Path, tuple[int, int, int]]  # of each file: its inode, time and size
+type Stamps = dict[Path, tuple[int, int, int]]  # of each file: its inode, time and size
 
 
 def may_link(theirs: StreamPosition | None, own: StreamPosition | None, now: StreamPosition | None) -> bool:

@@ -8,7 +8,7 @@ from array import array
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import product
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from node.engine.requests.queries import QueryMemory
 from node.engine.requests.reply import CommandError
@@ -61,7 +61,7 @@ def _items(value: Value) -> tuple[Value, ...]:
 
 
 # A reducer computes one value from the rows of a group.
-Reducer: TypeAlias = Callable[[list[Row], Run], Steps[Value]]
+type Reducer = Callable[[list[Row], Run], Steps[Value]]
 
 
 def count(rows: list[Row], _run: Run) -> Steps[Value]:
@@ -277,7 +277,7 @@ def _combinations(values: tuple[Value, ...], run: Run) -> Iterable[tuple[Value, 
         yield chosen
 
 
-Stage: TypeAlias = Apply | FilterRows | Limit | SortBy | GroupBy
+type Stage = Apply | FilterRows | Limit | SortBy | GroupBy
 
 
 def aggregate(rows: list[Row], stages: Iterable[Stage], run: Run) -> Steps[list[Row]]:

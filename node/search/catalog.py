@@ -7,7 +7,7 @@ change is idempotent.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -43,10 +43,10 @@ class Definition(msgspec.Struct, frozen=True):
         return f"{self.name[:100].decode('utf-8', 'replace')!r} in database {self.database}"
 
 
-IndexKey: TypeAlias = tuple[int, bytes]
-Catalog: TypeAlias = Mapping[IndexKey, Definition]
-Edits: TypeAlias = Mapping[IndexKey, Definition | None]
-CatalogChange: TypeAlias = Callable[[Catalog], Catalog]
+type IndexKey = tuple[int, bytes]
+type Catalog = Mapping[IndexKey, Definition]
+type Edits = Mapping[IndexKey, Definition | None]
+type CatalogChange = Callable[[Catalog], Catalog]
 
 
 def encode(catalog: Catalog) -> bytes:
@@ -143,7 +143,7 @@ def renamed(old: Definition, new: Definition) -> Schema | None:
 def _readable_schema(definition: Definition) -> Schema | None:
     try:
         return decode_schema(definition.schema)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None  # a newer version wrote it
 
 

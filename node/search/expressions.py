@@ -9,7 +9,7 @@ import re
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.queries import QueryMemory
@@ -18,9 +18,9 @@ from node.search.json_scalars import JsonScalar
 from node.search.words import NUMBER, Parameters, Scanner, quoted, to_number
 
 # None is a missing value or JSON's null; a tuple is the result of TOLIST or split.
-Value: TypeAlias = "float | bytes | tuple[Value, ...] | None"
-Row: TypeAlias = dict[bytes, Value]
-Expression: TypeAlias = Callable[[Row], Value]
+type Value = "float | bytes | tuple[Value, ...] | None"
+type Row = dict[bytes, Value]
+type Expression = Callable[[Row], Value]
 
 OPERANDS_MAX: Final = 512  # in all expressions of a request
 STRING_BYTES_MAX: Final = 65_536
@@ -61,7 +61,7 @@ def _typed(function: Callable[..., Any], *converters: Callable[[Value], Value]) 
             return None
         try:
             result = function(*arguments)
-        except (ValueError, OverflowError, OSError):  # outside the function's domain
+        except ValueError, OverflowError, OSError:  # outside the function's domain
             return None
         return result if isinstance(result, bytes) else float(result)
 
@@ -75,7 +75,7 @@ def _arithmetic(function: Callable[..., float]) -> Callable[..., Value]:
         numbers = list(map(as_number, values))
         try:
             return None if None in numbers else float(function(*numbers))
-        except (ValueError, ZeroDivisionError):
+        except ValueError, ZeroDivisionError:
             return math.nan
         except OverflowError:
             return math.inf

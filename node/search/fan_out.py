@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 import msgspec
 import trio
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from node.search.shard import Shard
 
 T = TypeVar("T")
-Finish: TypeAlias = Callable[[list[Gathering]], Steps[Reply]]
+type Finish = Callable[[list[Gathering]], Steps[Reply]]
 
 RETRY_FOR_S: Final = 8.0  # longer than the failover from a silent primary
 PAUSE_S: Final = 0.02
@@ -216,7 +216,7 @@ class FanOut:
                         return cast("T", result)
 
 
-def _take_step(steps: Steps[T]) -> tuple[bool, T | None]:
+def _take_step[T](steps: Steps[T]) -> tuple[bool, T | None]:
     """Returns whether that was the last step, and then the result."""
     try:
         next(steps)

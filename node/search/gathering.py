@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Generator, Iterable, Mapping
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import msgspec
 
@@ -29,7 +29,7 @@ HIT_BYTES: Final = 512  # what Python's objects take for a hit, and for each of 
 VALUE_BYTES: Final = 96
 FOLLOW_UPS_MAX: Final = 3  # shards that send keys to each other would be asked in turn forever
 
-Action: TypeAlias = Literal["search", "stats", "delete", "words", "tags"]
+type Action = Literal["search", "stats", "delete", "words", "tags"]
 
 
 class ShardRequest(msgspec.Struct, frozen=True):

@@ -6,13 +6,11 @@ import heapq
 from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from time import perf_counter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from node.engine.requests.steps import Steps
 from node.search.json_scalars import JsonScalar
 from node.search.query import Hit, Knn, Query, ShardResult
-
-T = TypeVar("T")
 
 STEP_S: Final = 0.000_25
 _INVERTED: Final = bytes(range(255, -1, -1))
@@ -35,14 +33,14 @@ class Pace:
         return False
 
 
-def drain(items: list[T]) -> Iterator[T]:
+def drain[T](items: list[T]) -> Iterator[T]:
     """Removes the items in order. To free a long list at once would delay other clients."""
     items.reverse()
     while items:
         yield items.pop()
 
 
-def truncate(items: list[T], count: int) -> Steps[None]:
+def truncate[T](items: list[T], count: int) -> Steps[None]:
     """Keeps the first `count` items."""
     pace = Pace()
     while len(items) > count:
@@ -63,7 +61,7 @@ def sort_key(value: object, descending: bool) -> tuple[int, Any]:
     return 2, 0
 
 
-def sort(items: list[T], key: Callable[[T], tuple[Any, ...]], count: int) -> Steps[list[T]]:
+def sort[T](items: list[T], key: Callable[[T], tuple[Any, ...]], count: int) -> Steps[list[T]]:
     """The first `count` items in stable order. Empties `items`."""
     pace = Pace()
     heap: list[tuple[Any, ...]] = []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.search")
 
-T = TypeVar("T")
 
 KEYS_PER_SEARCH: Final = 50_000
 KEYS_PER_STEP: Final = 100
@@ -165,7 +164,7 @@ class NodeIndexes:
             raise CommandError("TRYAGAIN the node stopped accepting writes before all keys were deleted")
 
 
-def within(timeout_ms: int, steps: Steps[T], index: LocalIndex | None = None) -> Steps[T]:
+def within[T](timeout_ms: int, steps: Steps[T], index: LocalIndex | None = None) -> Steps[T]:
     """Raises CommandError after `timeout_ms`, with the progress of `index`. 0 means no limit."""
     deadline_s = time.monotonic() + timeout_ms / 1000
     try:

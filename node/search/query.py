@@ -6,8 +6,6 @@ in `Schema.fields`. The parser has checked its kind and substituted all paramete
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 import msgspec
 
 
@@ -128,8 +126,8 @@ class Not(msgspec.Struct, frozen=True, tag="not"):
     operand: Filter
 
 
-_Leaf: TypeAlias = TagMatch | TagPattern | NumericRange | TextMatch | Word | Pattern | Circle | Within
-Filter: TypeAlias = _Leaf | Present | Keys | And | Or | Not | Near | Optionally | Weighted
+type _Leaf = TagMatch | TagPattern | NumericRange | TextMatch | Word | Pattern | Circle | Within
+type Filter = _Leaf | Present | Keys | And | Or | Not | Near | Optionally | Weighted
 
 
 class Knn(msgspec.Struct, frozen=True, tag="knn"):
@@ -199,7 +197,7 @@ class Query(msgspec.Struct, frozen=True):
 #   content: one value for each of `Query.load`, None if missing. If `load` is None: name, value, name, value.
 #       A JSON path gives its first match: a string without quotes, anything else as JSON text.
 #       Before these come the score, if there is a scorer, and the distance of each `Within`, as text.
-Hit: TypeAlias = tuple[bytes, float, float | bytes | None, tuple[bytes | None, ...]]
+type Hit = tuple[bytes, float, float | bytes | None, tuple[bytes | None, ...]]
 
 
 class ShardResult(msgspec.Struct, frozen=True):

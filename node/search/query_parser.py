@@ -60,8 +60,7 @@ UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 _TAG_WORD: Final = re.compile(rb"(?:[^\s\\|{}*]++|\\.)++", re.DOTALL)
 _PLAIN_TAGS: Final = re.compile(rb"(?:[-\w]++\s*+\|\s*+){1,%d}" % (TAGS_MAX - 1))
 # Punctuation without a meaning separates words, and so does the hyphen in "covid-19".
-# The group is atomic, because Python 3.11.2 loses its position when a lookaround fails in a plain one.
-_SEPARATORS: Final = re.compile(rb"(?>[\s,.!#^&+<>/?`\x00-\x1f\x7f]|=(?!>)|(?<=\w)-(?=\d))++")
+_SEPARATORS: Final = re.compile(rb"(?:[\s,.!#^&+<>/?`\x00-\x1f\x7f]|=(?!>)|(?<=\w)-(?=\d))++")
 _IS_MISSING: Final = re.compile(rb"ismissing\s*\(", re.IGNORECASE)
 _OTHER_FIELD: Final = re.compile(rb"\|\s*@?")
 _COMPARISON: Final = re.compile(rb"[=!]=|[<>]=?")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -35,9 +35,6 @@ from node.search.schema import Field, GeoField, NumericField, Schema, TextField,
 from node.search.schema_parser import read_language
 from node.search.text_parser import NEEDS_VERSION_2, NOTHING
 from node.search.words import NAME, TEXT_BYTES_MAX, Parameters, Words, quoted, to_number
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 PAGE: Final = 10  # the results of FT.SEARCH, and the rows after a SORTBY stage, without LIMIT
 RESULTS_MAX: Final = 10_000  # in one reply
@@ -147,7 +144,7 @@ class PlanCache:
         return plan
 
 
-def _keep(cache: dict[K, V], key: K, value: V) -> None:
+def _keep[K, V](cache: dict[K, V], key: K, value: V) -> None:
     cache[key] = value
     if len(cache) > CACHED_PLANS_MAX:
         del cache[next(iter(cache))]

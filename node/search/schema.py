@@ -6,7 +6,7 @@ Defaults are not stored, because the size of the catalog is limited. So never ch
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import msgspec
 
@@ -81,7 +81,7 @@ class VectorField(_Field, frozen=True, kw_only=True, tag="VECTOR"):
     epsilon: float = 0.01
 
 
-Field: TypeAlias = TagField | NumericField | TextField | GeoField | VectorField
+type Field = TagField | NumericField | TextField | GeoField | VectorField
 
 
 class Schema(msgspec.Struct, frozen=True, kw_only=True, cache_hash=True, omit_defaults=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from node.engine.search.documents import EMPTY_TERM, split_words
 from node.engine.search.folding import folded
@@ -14,7 +14,7 @@ from node.search.schema import Schema, TextField
 from node.search.words import NAME, Parameters, Scanner
 
 # The text fields in which a term may occur. None: the query has not named any.
-Scope: TypeAlias = tuple[int, ...] | None
+type Scope = tuple[int, ...] | None
 
 TERMS_MAX: Final = 256
 SYNONYMS_MAX: Final = 256  # for all words of a query

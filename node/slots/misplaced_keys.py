@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.slots import SLOT_COUNT
@@ -29,7 +29,7 @@ log = logging.getLogger("grapevine.cluster")
 
 GATHER_MS: Final = 100  # between two votes, so that one covers many slots of a tool's move
 
-Ranges: TypeAlias = tuple[tuple[int, int], ...]
+type Ranges = tuple[tuple[int, int], ...]
 
 
 class MisplacedKeys:

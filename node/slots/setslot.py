@@ -303,7 +303,7 @@ class ManualMoves:
         if any(reply.startswith((b"-BUSY", b"-LOADING")) for reply in replies):
             return
         numbers = [int(reply[1:]) if reply.startswith(b":") else 0 for reply in replies]
-        counts.update(zip(slots, map(max, numbers[::2], numbers[1::2]), strict=False))
+        counts.update(zip(slots, map(max, numbers[::2], numbers[1::2], strict=False), strict=False))
 
     async def _gather(self) -> None:
         began_ms, count = self._node.service.now_ms(), 0

@@ -198,14 +198,14 @@ class Files:
         """The names in a directory, sorted; none if it is missing or unreadable."""
         try:
             return sorted(each.name for each in directory.iterdir())
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+        except FileNotFoundError, NotADirectoryError, PermissionError:
             return []
 
     def size(self, path: Path) -> int | None:
         """The file's size in bytes; None if it does not exist."""
         try:
             return path.stat().st_size
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
 
 

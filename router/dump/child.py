@@ -16,14 +16,14 @@ import traceback
 import warnings
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from typing import NoReturn, TypeAlias
+from typing import NoReturn
 
 import trio
 
 from client.errors import Failed
 from node.memory.guests import become_guest
 
-Work: TypeAlias = Callable[[], Awaitable[str]]
+type Work = Callable[[], Awaitable[str]]
 
 
 async def run_in_child(

@@ -110,7 +110,7 @@ class DumpCommands:
         try:
             is_saving = self.saver.is_saving()
             record = self.saver.record()
-        except (Failed, OSError):  # `warning_fields` has the reason
+        except Failed, OSError:  # `warning_fields` has the reason
             return {"rdb_last_bgsave_status": "err"}
         if record is None:
             return {}

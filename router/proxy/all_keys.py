@@ -112,7 +112,7 @@ def _are_settled(holdings: Holdings, assigned: tuple[tuple[int, int, int], ...])
         return False
 
     bounds = [int(line[1:]) for each in holdings for line in each.split()[2:]]
-    held = list(map(_as_bits, bounds[::2], bounds[1::2]))
+    held = list(map(_as_bits, bounds[::2], bounds[1::2], strict=False))
     covered = reduce(or_, held, 0)
     return sum(held) == covered and not any(_as_bits(first, last) & ~covered for first, last, _ in assigned)
 

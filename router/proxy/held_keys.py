@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from router.proxy.dedicated_connections import keys_of
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from node.engine.proxy.client_census import ClientCensus
     from node.engine.proxy.forwarding import Client
 
-Key: TypeAlias = tuple[int, bytes]  # with its database
+type Key = tuple[int, bytes]  # with its database
 
 
 class _Holders:

@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
 from functools import cache, cached_property, lru_cache, partial
 from itertools import chain
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout
     from router.proxy.slot_owners import SlotOwners
 
-Report: TypeAlias = Mapping[str, str]
-Fields: TypeAlias = list[tuple[str, object]]
-Sections: TypeAlias = dict[str, Fields]
+type Report = Mapping[str, str]
+type Fields = list[tuple[str, object]]
+type Sections = dict[str, Fields]
 
 WAIT_S: Final = 0.2
 FRESH_S: Final = 0.1  # limits the load on the primaries: some clients send INFO on each connection

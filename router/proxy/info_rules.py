@@ -14,9 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
-Rule: TypeAlias = Literal[
+type Rule = Literal[
     "router", "one_server", "clients", "sum", "counter", "smallest", "largest", "worst", "derived"
 ]
 

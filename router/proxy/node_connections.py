@@ -21,7 +21,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Final, Literal
 
 import trio
 
@@ -73,8 +73,8 @@ ID_FIELD: Final = re.compile(rb"\$2\r\nid\r\n:(\d+)\r\n")
 FENCES_MESSAGES_NOTE: Final = "fences messages"  # in Session.notes: whether its node's HELLO has that field
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
-Place: TypeAlias = tuple[Address, Literal["any", "replica", "bypass"]]
-Dialed: TypeAlias = tuple[socket.socket, TlsStream | None]
+type Place = tuple[Address, Literal["any", "replica", "bypass"]]
+type Dialed = tuple[socket.socket, TlsStream | None]
 
 # The id of the client for which this task asks the nodes. Their slow logs name it.
 serving: ContextVar[int] = ContextVar("serving", default=0)

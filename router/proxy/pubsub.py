@@ -127,8 +127,8 @@ class SharedSubscriptions(SubscriptionChanges):
         """Tells a node of the withheld channels of these topics, and of each change there from now on."""
         if uplink.wanted == ALL_TOPICS:
             return
-        added = bytes(map(gt, wanted, uplink.wanted))
-        uplink.wanted = bytes(map(or_, wanted, uplink.wanted))
+        added = bytes(map(gt, wanted, uplink.wanted, strict=False))
+        uplink.wanted = bytes(map(or_, wanted, uplink.wanted, strict=False))
         counts = among(added, CHANNELS, self.counts[CHANNELS]) if any(added) else {}
         commands = share_commands(CHANNELS, counts)
         commands.append(COMPLETE if uplink.wanted == ALL_TOPICS else TOLD)

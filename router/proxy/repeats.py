@@ -10,11 +10,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from node.commands import find_command
 
-Words: TypeAlias = Sequence[bytes]
+type Words = Sequence[bytes]
 
 JUDGED_COUNT_MAX: Final = 5_000  # commands; the footprint of each takes a kilobyte
 

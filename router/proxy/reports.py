@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from itertools import accumulate, chain
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from node.command_facts import ReportJoin
 from node.engine.requests.reply import OK, Reply, Verbatim
 from node.engine.requests.steps import Steps
 
 # For each process, the router first: its name, and its reply as in RESP2.
-Reports: TypeAlias = Mapping[str, Any]
-Join: TypeAlias = Callable[[Reports, Sequence[bytes]], Reply | Steps[Reply]]
+type Reports = Mapping[str, Any]
+type Join = Callable[[Reports, Sequence[bytes]], Reply | Steps[Reply]]
 
 USUAL_COUNT: Final = 10
 WAIT_S: Final = 2.0  # a primary that takes longer is left out, unless the command changes something

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 import trio
 
@@ -60,7 +60,6 @@ UNCONFIRMED: Final = b"-TRYAGAIN not answered: "  # a read that ran, and whose r
 NO_LEASE: Final = b"-" + LEASE_ENDED_MARK
 IN_FLIGHT_MAX: Final = 64  # of `gather`
 
-T = TypeVar("T")
 Choose = Callable[[Sequence[bytes]], bytes]
 
 
@@ -536,7 +535,7 @@ def with_asking(links: NodeConnections, request: bytes) -> bytes:
     return ASKING + request
 
 
-async def gather(asks: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
+async def gather[T](asks: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
     """Calls them, up to IN_FLIGHT_MAX at a time, and returns their replies in order.
 
     Raises:

@@ -133,7 +133,7 @@ def _is_behind_nat(announced_host: str) -> bool:
         family = socket.AF_INET if ip_address(announced_host).version == 4 else socket.AF_INET6
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.bind((announced_host, 0))
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return True
     return False
 

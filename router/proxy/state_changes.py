@@ -8,7 +8,7 @@ router holds those requests of other clients that the changing client must hear 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -25,7 +25,7 @@ RELEASED_NOTE: Final = "released"
 
 
 # When it began, and whether the client will be told of changed keys, and not only of published messages.
-Change: TypeAlias = tuple[float, bool]
+type Change = tuple[float, bool]
 
 
 class StateChanges:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from io import BytesIO
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_array, encode_bulk, encode_command
 from node.commands import find_command
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from router.proxy.monitoring import Monitoring
 
 # As Client.take_transaction returns them. A copy of all the words would take several times their memory.
-Queued: TypeAlias = Sequence[list[bytes]]
+type Queued = Sequence[list[bytes]]
 NO_SLOT: Final = -1
 SEVERAL_SLOTS: Final = -2
 

@@ -16,7 +16,7 @@ import secrets
 import socket
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -47,7 +47,7 @@ CONNECTIONS_MAX: Final = 4  # to each sibling, so that a long CLIENT LIST delays
 # A client's id is its router's own port, followed by this many bits. JavaScript's numbers hold 53.
 ID_BITS: Final = 37
 
-Answer: TypeAlias = "Callable[[Session, list[bytes]], Reply]"
+type Answer = "Callable[[Session, list[bytes]], Reply]"
 
 
 class Silent(CommandError):

@@ -45,7 +45,7 @@ def grows(case: Case, meter: Meter, site: Site, before: list[float]) -> bool:
     scale = growth.REST_S * 100 if case.name == REST else 1
     least = [math.inf] * len(before)
     for _ in range(TRIES):
-        least = list(map(min, least, costs_of(case, meter, site)))
+        least = list(map(min, least, costs_of(case, meter, site), strict=False))
         pairs = zip(before, least, strict=True)
         if not any(Growth("", *each).exceeds(1 + NOISE_SHARE, NOISE_CALLS / scale) for each in pairs):
             return False

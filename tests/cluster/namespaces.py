@@ -50,7 +50,7 @@ def holds(connection: redis.Connection, *words: str | int, wanted: str) -> bool:
     try:
         connection.send_command(*words)
         return wanted in str(connection.read_response())
-    except (redis.ConnectionError, redis.TimeoutError):
+    except redis.ConnectionError, redis.TimeoutError:
         connection.disconnect()
     except redis.ResponseError:
         pass

@@ -85,7 +85,7 @@ def visit(site, door, way, machine, certificate):
     try:
         with connect(site, door, machine, certificate) as line:
             return outcome(line, way)
-    except (ssl.SSLError, ConnectionResetError, BrokenPipeError):  # in the handshake
+    except ssl.SSLError, ConnectionResetError, BrokenPipeError:  # in the handshake
         return "closed"
 
 

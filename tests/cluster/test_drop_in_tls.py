@@ -34,7 +34,7 @@ def knock(port, context, name="localhost", request=b"PING"):
             line.sendall(request + b"\r\n")
             reply = line.recv(100)
             return (reply, context and line.getpeercert(True)) if reply[:1] in (b"+", b"-", b":") else None
-    except (ConnectionError, ssl.SSLError):
+    except ConnectionError, ssl.SSLError:
         return None
 
 

@@ -125,7 +125,7 @@ def test_a_failover_under_load_loses_and_repeats_no_write(group: Group, hurt: si
 
     def more() -> None:
         wanted = [len(each) + 50 for each in acknowledged]
-        wait_until(lambda: all(map(ge, map(len, acknowledged), wanted)), "every client writes")
+        wait_until(lambda: all(map(ge, map(len, acknowledged), wanted, strict=False)), "every client writes")
 
     group.whole()
     attempts, acknowledged = [count() for _ in range(8)], [[] for _ in range(8)]

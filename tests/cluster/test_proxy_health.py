@@ -33,7 +33,7 @@ def health(port):
             return "PONG" if connection.ping() else "wrong"
     except redis.BusyLoadingError:
         return "LOADING"
-    except (redis.ConnectionError, redis.exceptions.ClusterDownError):
+    except redis.ConnectionError, redis.exceptions.ClusterDownError:
         return "closed"
 
 

@@ -178,7 +178,7 @@ def test_no_message_is_lost_or_repeated_through_scaling_and_failovers(tmp_path, 
 def is_closed(subscriber):
     try:
         subscriber.until_pong()
-    except (AssertionError, OSError):
+    except AssertionError, OSError:
         return True
     return False
 

@@ -114,7 +114,7 @@ def test_memcached_counters(tmp_path):
     def add(client):
         try:
             counts.append(client.incr("count", 1))
-        except (OSError, MemcacheUnexpectedCloseError):
+        except OSError, MemcacheUnexpectedCloseError:
             time.sleep(0.05)
 
     counts = []

@@ -104,7 +104,7 @@ def shop_gets_in(port: int, password: str) -> bool:
     try:
         with redis.Redis(port=port, username="shop", password=password, socket_timeout=30) as client:
             return bool(client.ping())
-    except (redis.ConnectionError, redis.AuthenticationError):
+    except redis.ConnectionError, redis.AuthenticationError:
         return False
 
 

@@ -50,7 +50,7 @@ def main() -> None:
             visit(number)
         except redis.TimeoutError:
             note("slow", number)
-        except (redis.ConnectionError, OperationalError):  # Django does not retry
+        except redis.ConnectionError, OperationalError:  # Django does not retry
             note("disconnected", number)
         else:
             note("ordered", number)

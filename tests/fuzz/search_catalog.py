@@ -62,7 +62,7 @@ class SearchCatalog(Target):
         service.load(catalog)
         try:
             query = msgspec.msgpack.decode(rest, type=Query)
-        except (msgspec.DecodeError, ValueError):
+        except msgspec.DecodeError, ValueError:
             return
         for index in service.indexes.built.values():
             with contextlib.suppress(CommandError):

@@ -86,7 +86,7 @@ class Tunnel(Target):
             for piece in cut(data[1:], zlib.crc32(data)):
                 try:
                     peer.sendall(piece)
-                except (BrokenPipeError, ConnectionResetError):
+                except BrokenPipeError, ConnectionResetError:
                     break
                 answers += self._settle(peer)
         self._settle(None)
@@ -135,7 +135,7 @@ class Tunnel(Target):
             busy = self._pump.run(0, 0)
             try:
                 piece = peer.recv(1 << 20) if peer else b""
-            except (BlockingIOError, ConnectionResetError):
+            except BlockingIOError, ConnectionResetError:
                 piece = b""
             if not busy and not piece:
                 return received

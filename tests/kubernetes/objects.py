@@ -13,12 +13,12 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 import kubernetes_validate
 
-Object: TypeAlias = dict[str, Any]
-Key: TypeAlias = tuple[str, str, str]  # kind, namespace ('' for those of the whole cluster), name
+type Object = dict[str, Any]
+type Key = tuple[str, str, str]  # kind, namespace ('' for those of the whole cluster), name
 
 GRACE_S = 30
 PACE = 0.25  # probes and rolling updates wait so much less than their manifests say

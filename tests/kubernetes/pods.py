@@ -326,7 +326,7 @@ class Running:
         try:
             connection.request("GET", probe["httpGet"]["path"])
             return 200 <= connection.getresponse().status < 400
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
         finally:
             connection.close()

@@ -75,7 +75,7 @@ def changed_lines(root: Path, since: str) -> dict[str, set[int]] | None:
         diff = subprocess.run(
             command, cwd=root, capture_output=True, check=True, timeout=GIT_TIMEOUT_S
         ).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     found: dict[str, set[int]] = {}
     lines: set[int] = set()

@@ -197,7 +197,7 @@ def _live(trial: _Trial, jobs: int) -> NoReturn:
             ports.use_port_share(trial.job, jobs)
         set_mutant_under_test(trial.planted.key)
         status = _run_tests(trial)
-    except (KeyboardInterrupt, SystemExit):  # pytest passes these on
+    except KeyboardInterrupt, SystemExit:  # pytest passes these on
         status = _FAILED
     finally:
         os._exit(status)

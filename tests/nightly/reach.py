@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 _collected: list[pytest.Item] = []
 
 
-def gaps(tests: Mapping[str, Set[str]], steps: Sequence["Pytest"]) -> list[str]:
+def gaps(tests: Mapping[str, Set[str]], steps: Sequence[Pytest]) -> list[str]:
     """Names the tests without a step, and the steps without a test. `tests` has the markers of each id."""
     found = []
     counts: Counter[str] = Counter()

@@ -154,7 +154,7 @@ def _is_closed(method):
     for arguments in _calls():
         try:
             method(*arguments)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             continue
         except EngineClosed:
             return True

@@ -93,7 +93,7 @@ class Shard:
         """Empty while the node starts."""
         try:
             return dict(self.ask(number, "INFO"))
-        except (redis.ConnectionError, redis.TimeoutError):
+        except redis.ConnectionError, redis.TimeoutError:
             return {}
 
     def in_sync(self, number: int) -> int:

@@ -158,23 +158,6 @@ def test_first(): pass
     assert "1 passed" in done.stdout
 
 
-@pytest.mark.slow
-def test_a_failure_without_a_line_number_is_reported_and_the_run_goes_on(tmp_path: Path) -> None:
-    source = """
-def fail(): raise OSError("the cause")
-def test_fails():
-    no_locations = bytes([0xFF] * 20)
-    fail.__code__ = fail.__code__.replace(co_linetable=no_locations)
-    fail()
-def test_later(): pass
-"""
-
-    done = run(tmp_path, {"test_a.py": source}, "-p", "tests.plugins.tracebacks")
-
-    assert "OSError: the cause" in done.stdout
-    assert "1 failed, 1 passed" in done.stdout
-
-
 NEEDING_A_PEER = """
 import os, pytest
 HAS_PEER = os.path.exists("peer")

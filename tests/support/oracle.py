@@ -504,7 +504,7 @@ def _scanned(ours: bytes, theirs: bytes) -> bool:
 def _equal_numbers(mine: object, its: object) -> bool:
     """The same but for the text of doubles: 7.2 and we write the shortest, 7.0 all 17 digits."""
     if isinstance(mine, list) and isinstance(its, list):
-        return len(mine) == len(its) and all(map(_equal_numbers, mine, its))
+        return len(mine) == len(its) and all(map(_equal_numbers, mine, its, strict=False))
     if mine == its:
         return True
     if not isinstance(mine, bytes) or not isinstance(its, bytes):
@@ -675,7 +675,9 @@ def _same_each(queued: Sequence[Words], ours: bytes, theirs: bytes) -> bool:
     head = b"*%d\r\n" % len(queued)
     if not (ours.startswith(head) and theirs.startswith(head)):
         return False
-    return all(map(same, queued, split_replies(ours[len(head) :]), split_replies(theirs[len(head) :])))
+    return all(
+        map(same, queued, split_replies(ours[len(head) :]), split_replies(theirs[len(head) :]), strict=False)
+    )
 
 
 def compare(ours: Ours | Wire, theirs: Wire, commands: Sequence[Words]) -> None:

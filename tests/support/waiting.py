@@ -5,18 +5,15 @@ from __future__ import annotations
 import inspect
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
-
-T = TypeVar("T")
 
 LIMIT_S = 30.0
 POLL_INTERVAL_S = 0.02  # between two looks from outside of the process
 FIRST_INTERVAL_S = 0.002  # inside the process; it grows to POLL_INTERVAL_S, so that a long wait costs little
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T],
     what: str = "what was waited for",
     *,

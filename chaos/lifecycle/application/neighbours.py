@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from random import Random
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import redis
 from redis.exceptions import NoScriptError
@@ -20,7 +20,7 @@ from chaos.lifecycle.application.journal import Journal
 from chaos.lifecycle.application.parts import WAIT_S, Part, Step
 from chaos.lifecycle.application.terms import Harm
 
-Words: TypeAlias = tuple[bytes | str | int, ...]
+type Words = tuple[bytes | str | int, ...]
 PATIENT_S: Final = 30
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
 from random import Random
-from typing import Any, ClassVar, Final, TypeAlias
+from typing import Any, ClassVar, Final
 
 import redis
 from redis.client import PubSub
@@ -21,7 +21,7 @@ from redis.exceptions import LockNotOwnedError
 from chaos.lifecycle.application.journal import Client, Journal, Mishap
 from chaos.lifecycle.application.terms import PAGES, PREFIX, Harm
 
-Step: TypeAlias = Callable[[], None]
+type Step = Callable[[], None]
 WAIT_S: Final = 0.2  # of a worker or subscriber; well below the socket's timeout
 
 

@@ -118,7 +118,7 @@ def read_certificates(file: Path) -> list[x509.Certificate]:
     """The certificates in a PEM file; none if it is missing or damaged. Raises OSError."""
     try:
         return x509.load_pem_x509_certificates(file.read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return []
 
 
@@ -141,7 +141,7 @@ def _read_authority(directory: Path) -> tuple[x509.Certificate, Signer]:
     try:
         ca = x509.load_pem_x509_certificate((files / "ca.crt").read_bytes())
         ca_key = serialization.load_pem_private_key((files / "ca.key").read_bytes(), None)
-    except (ValueError, TypeError):  # not PEM, or a key with a passphrase
+    except ValueError, TypeError:  # not PEM, or a key with a passphrase
         ca_key = None
     if not isinstance(ca_key, Signer) or ca_key.public_key() != ca.public_key():
         raise OSError(errno.EINVAL, "ca.crt and ca.key are not a CA and its unencrypted key", str(files))

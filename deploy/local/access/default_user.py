@@ -98,7 +98,7 @@ async def password_hint(member: Address, directory: Path) -> list[str]:
     try:
         own = read_password(directory)
         present = await _passwords(member) if own else None
-    except (Failed, OSError):
+    except Failed, OSError:
         return []
 
     if not own or _digest(own) in (present or ()):

@@ -33,7 +33,7 @@ def past_plain_port(address: Address, directory: Path | None) -> Address:
 
         record = existing_record(directory)
         speak_as_in(directory, shared_config(directory, record.settings))
-    except (Failed, ConfigError, OSError, ValueError):
+    except Failed, ConfigError, OSError, ValueError:
         return address
     return Address(address.host, record.router_port)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from client.call import call_ok
 from client.errors import Failed
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from deploy.local.plan import ClusterPlan
     from gossip.saved_state import SavedState
 
-Note: TypeAlias = Callable[[str], None]
+type Note = Callable[[str], None]
 
 
 class UserEdits:

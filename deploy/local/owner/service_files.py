@@ -113,7 +113,7 @@ def _is_of_running_redis(pidfile: Path) -> bool:
     try:
         pid = int(pidfile.read_bytes())
         program = (PROC / str(pid) / "comm").read_text()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     key = identify(pid)
     return program.startswith(("redis-server", "valkey-server")) and key is not None and is_alive(key)

@@ -1,7 +1,5 @@
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Buffer, Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-
-from typing_extensions import Buffer
 
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb_values import SnapshotError as SnapshotError

@@ -1,4 +1,4 @@
-from typing_extensions import Buffer
+from collections.abc import Buffer
 
 class LogScan:
     """Checks an AOF, piece by piece. See log_scan.pyx."""

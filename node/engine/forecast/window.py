@@ -31,7 +31,7 @@ class Counts(NamedTuple):
     reasons: Sequence[float]
     gains: Sequence[float]
 
-    def plus(self, other: "Counts", sign: int = 1) -> "Counts":
+    def plus(self, other: Counts, sign: int = 1) -> Counts:
         return Counts(
             self.hits + sign * other.hits,
             self.misses + sign * other.misses,
@@ -58,7 +58,7 @@ class Figures(NamedTuple):
     never_read_bytes: int
     estimated_bytes: int
 
-    def plus(self, other: "Figures") -> "Figures":
+    def plus(self, other: Figures) -> Figures:
         return Figures(
             self.counts.plus(other.counts),
             self.sampled_keys + other.sampled_keys,

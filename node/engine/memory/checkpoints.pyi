@@ -1,5 +1,5 @@
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 _T = TypeVar("_T")
 
@@ -9,7 +9,7 @@ class Stopped(Exception):
 class EngineClosed(RuntimeError):
     """Code has entered the engine during a halt."""
 
-class Job(Generic[_T]):
+class Job[T]:
     """Runs the function for a trio task, as a request. It may halt, and end later."""
 
     done: bool
@@ -33,8 +33,8 @@ def call_postponed() -> None: ...
 def set_debug_halts(work: int) -> None:
     """Makes requests halt after so much work. 1: at every checkpoint. 0: only long ones halt."""
 
-def with_checkpoints(items: Iterable[_T], work: int = ...) -> Iterator[_T]:
+def with_checkpoints[T](items: Iterable[_T], work: int = ...) -> Iterator[_T]:
     """Yields the items, with a checkpoint before each. `work`: about the ns that one item takes."""
 
-def in_steps(function: Callable[[], _T]) -> Generator[None, None, _T]:
+def in_steps[T](function: Callable[[], _T]) -> Generator[None, None, _T]:
     """Runs the function, and yields at its checkpoints. It must read only copies and pinned values."""

@@ -1,4 +1,4 @@
-from typing_extensions import Buffer
+from collections.abc import Buffer
 
 def pack(plain: bytes) -> bytes:
     """The LZF form of up to 65,536 bytes; empty when it would not be shorter."""

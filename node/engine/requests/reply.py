@@ -39,7 +39,7 @@ import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from io import BytesIO
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
 
 from node.engine.requests.steps import SharedSteps, Steps, at_once
 
@@ -234,7 +234,7 @@ OK: Final = Status(b"OK")
 # replica-serve-stale-data, but that setting is yes here.
 NO_DATA: Final = b"MASTERDOWN Link with MASTER is down and this node has no data that it may serve."
 
-Reply: TypeAlias = (
+type Reply = (
     bool
     | int
     | float

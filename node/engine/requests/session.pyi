@@ -1,7 +1,5 @@
-from collections.abc import Callable, Generator
+from collections.abc import Buffer, Callable, Generator
 from typing import Any
-
-from typing_extensions import Buffer
 
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.requests.acl import User

@@ -8,16 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from time import perf_counter
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final
 
-T = TypeVar("T")
-Steps: TypeAlias = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 
 SLICE_S: Final = 0.000_15  # a request through a router may meet one slice on each way
 SLICE_S_MAX: Final = 0.000_5
 
 
-def in_slices(steps: Steps[T]) -> Steps[T]:
+def in_slices[T](steps: Steps[T]) -> Steps[T]:
     """Joins short steps into slices of SLICE_S, plus the step that is running.
 
     Where the clients' own turns are long, a slice takes half as long as those. So a busy server's reports end
@@ -39,7 +38,7 @@ def in_slices(steps: Steps[T]) -> Steps[T]:
         slice_s = min(max(SLICE_S, (perf_counter() - paused_s) / 2), SLICE_S_MAX)
 
 
-def at_once(steps: Steps[T]) -> T:
+def at_once[T](steps: Steps[T]) -> T:
     """Takes all steps, and returns their result."""
     try:
         while True:
@@ -49,7 +48,7 @@ def at_once(steps: Steps[T]) -> T:
         return result
 
 
-class SharedSteps(Generic[T]):
+class SharedSteps[T]:
     """Work that is done once for several clients. Each advances it, so any of them may leave.
 
     Args:

@@ -71,7 +71,7 @@ class Keys:
                 yield self.deletion(key)
             for element in self.elements(key):
                 filled = {b"#": b"%d" % (element + 1), b"$": self.value(element, version)}
-                yield [command, name, *map(filled.get, rest, rest)], (self, (element,), version)
+                yield [command, name, *map(filled.get, rest, rest, strict=False)], (self, (element,), version)
                 if expires and element % self.members == 0:
                     yield self.renewal(key)
 

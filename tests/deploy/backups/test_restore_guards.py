@@ -196,7 +196,9 @@ async def test_every_key_reaches_its_shard_and_a_restore_says_what_it_lacks(nurs
     manifest = find_source([saved]).manifest
 
     async def restore_with(first, second, **changes):
-        shards = tuple(map(lambda each, fields: replace(each, **fields), manifest.shards, (first, second)))
+        shards = tuple(
+            map(lambda each, fields: replace(each, **fields), manifest.shards, (first, second), strict=False)
+        )
         (saved / MANIFEST).write_text(replace(manifest, shards=shards, **changes).to_text())
         command = partial(
             restore, ours.address, [saved], None, reported := Progress(), wish=RestoreWish(REPLACE)

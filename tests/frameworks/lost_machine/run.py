@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -31,7 +31,7 @@ COLUMNS: Final = {
     "remote": "one remote router",
 }
 
-Recoveries: TypeAlias = Mapping[str, Mapping[str, float]]  # seconds, by library and then by column
+type Recoveries = Mapping[str, Mapping[str, float]]  # seconds, by library and then by column
 
 
 @dataclass(frozen=True, slots=True)

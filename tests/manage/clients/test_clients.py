@@ -48,7 +48,7 @@ def offline():
     name = hosts.name(hosts.HUB)
     try:
         hosts.ip("netns", "add", name)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("needs iproute2, and root for a network namespace")
 
     try:

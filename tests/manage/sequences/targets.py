@@ -333,7 +333,7 @@ class Real:
         ) as client:
             try:
                 client.get("k")
-            except (redis.AuthenticationError, redis.exceptions.NoPermissionError):
+            except redis.AuthenticationError, redis.exceptions.NoPermissionError:
                 return False
             except redis.exceptions.MovedError:  # that comes after the permissions
                 pass

@@ -37,7 +37,7 @@ async def test_the_certificate_decides_who_runs_the_first_command(
                 try:
                     client.sendall(b"ACL WHOAMI\r\n")
                     found.append(client.recv(100).split()[1].decode())
-                except (ssl.SSLError, ConnectionError):
+                except ssl.SSLError, ConnectionError:
                     return ["refused"]
                 assert client.session_reused == resumed
                 session = client.session

@@ -35,7 +35,7 @@ async def write(cluster: Members, at: Member, written: list[str], stop: trio.Eve
                         at = next(member for member in cluster.all if member.port == port)
                         break
                     written.append(f"k{len(written)}")
-        except (OSError, trio.BrokenResourceError):
+        except OSError, trio.BrokenResourceError:
             at = cluster.leader() or at
 
 

@@ -46,7 +46,7 @@ async def name_shown(context, ca, peers_ca=None):
                 await trio.SSLStream(trio.SocketStream(ours), context, server_hostname="any").do_handshake()
             else:
                 await shake_hands(TlsStream(context, ours.fileno()), ours)
-        except (OSError, trio.BrokenResourceError):
+        except OSError, trio.BrokenResourceError:
             ours.close()
 
     with ours, theirs, trio.fail_after(20):

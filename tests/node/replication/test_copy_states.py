@@ -17,7 +17,7 @@ class Facts(NamedTuple):
     is_linked: bool = False
     misleads: bool = False
 
-    def after(self, event: CopyEvent) -> "Facts":
+    def after(self, event: CopyEvent) -> Facts:
         if self.work:
             return self._during_work(event)
         data = "whole" if self.data == "whole" else "deleted"
@@ -36,7 +36,7 @@ class Facts(NamedTuple):
                 return Facts("replica", data)
         return self
 
-    def _during_work(self, event: CopyEvent) -> "Facts":
+    def _during_work(self, event: CopyEvent) -> Facts:
         match self.work, event:
             case E.LOAD, E.OVERFLOW:
                 return Facts(work=event)
@@ -52,7 +52,7 @@ class Facts(NamedTuple):
                 return self._replace(work=None)
         return self
 
-    def _as_replica(self, event: CopyEvent) -> "Facts":
+    def _as_replica(self, event: CopyEvent) -> Facts:
         match event:
             case E.FOLLOW | E.LINK_DOWN:
                 return self._replace(is_linked=False)

@@ -246,7 +246,7 @@ def test_a_damaged_query_from_a_member_is_answered_or_refused(seed: int) -> None
         data[random.choice([at for at, byte in enumerate(data) if byte < 97])] = random.randrange(256)
         try:
             query = msgspec.msgpack.decode(data, type=Query)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             continue
         try:
             assert len(search(index, query).hits) <= query.limit
