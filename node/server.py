@@ -218,7 +218,7 @@ class Node:
             on_cycle=self.slow_commands.on_cycle,
         )
         self._housekeeping_due = trio.Event()
-        self.memory = MemoryKeeper(config, self.pump, self.replication)
+        self.memory = MemoryKeeper(config, self.pump, self.replication, self._shard_replica_count)
         self._scheduler = Scheduler(
             config,
             self._own_address,
@@ -500,6 +500,10 @@ class Node:
 
     def _after_halt(self) -> None:
         self.replication.excuse(self.engine.last_halt_ms)
+
+    def _shard_replica_count(self) -> int:
+        shard_id = self.replication.shard_id
+        return len(self.cluster.service.topology.replicas_of(shard_id)) if self.cluster and shard_id else 0
 
     def _own_address(self) -> Address:
         host = max(addresses_for_members(self.config), key=is_loopback)  # protected mode admits that one

@@ -353,7 +353,8 @@ class Budget:
         """How much data may be added, so that a local replica can still load it all."""
         if not self.local_replica_count:
             return self.limit_bytes
-        lasting_bytes = usage.total - usage.clients - usage.replication - usage.snapshots - usage.scripts
+        passing_bytes = usage.clients + usage.replication + usage.snapshots + usage.scripts
+        lasting_bytes = usage.total - passing_bytes - usage.fragmentation
         return (self._mark_bytes - self.share_bytes // 2 - lasting_bytes) // (1 + self.local_replica_count)
 
     def after_script(self, usage: Usage, stored_bytes: int, given_bytes: int) -> Usage:
@@ -366,10 +367,8 @@ class Budget:
         return usage._replace(outside=usage.outside + self.local_replica_count * stored_bytes + given_bytes)
 
     def crowds_script(self, usage: Usage) -> bool:
-        """Whether a running script will soon need the memory of values that it or others have replaced."""
-        return (
-            self.is_near_mark(usage.total) and usage.snapshots + usage.fragmentation > self.share_bytes // 4
-        )
+        """Whether a running script will soon need the memory of the old values that snapshots hold."""
+        return self.is_near_mark(usage.total) and usage.snapshots > self.share_bytes // 4
 
     def keeps_stream(self, usage: Usage, stream_bytes: int) -> bool:
         """Whether a script's effects may still go to its readers. If not, they start anew and it can finish.

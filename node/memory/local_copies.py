@@ -16,20 +16,18 @@ RISE_BYTES: Final = 128 << 10  # for each measurement, so that a passing buffer 
 
 @dataclass(slots=True)
 class LocalCopies:
-    """The other copies of one node's data. Make a new one when the container's nodes change.
-
-    Attributes:
-        count: the most that there have been.
-    """
+    """The other copies of one node's data. Make a new one when the container's nodes change."""
 
     count: int = 0
     are_whole: bool = True
     _rest_bytes: int | None = None  # of `Usage.outside` without copies and guests, while all were whole
 
-    def note(self, usage: Usage, guest_bytes: int, *, known_count: int, whole_count: int) -> None:
-        """Call it with each measurement. `known_count` includes the copies that are being made."""
-        self.count = max(self.count, known_count)
-        self.are_whole = whole_count >= self.count
+    def note(self, usage: Usage, guest_bytes: int, count: int, *, are_whole: bool) -> None:
+        """Call it with each measurement. `count` includes the copies that are away."""
+        if count != self.count:
+            self._rest_bytes = None
+        self.count, self.are_whole = count, are_whole or not count
+
         if self.are_whole and self.count:
             rest_bytes = usage.outside - guest_bytes - self.count * usage.data
             if self._rest_bytes is not None:

@@ -103,6 +103,13 @@ def test_all_keys_get_a_ttl_and_so_a_larger_block(drop_in, form):
         assert node.info("keyspace")["db0"]["expires"] == len(keys)
 
 
+def test_a_script_appends_to_all_keys_in_scattered_order(drop_in):
+    with surviving(drop_in, 512):
+        count = fill_up(drop_in, 400, "key", 220_000)
+        drop_in.client.eval(BY_PATTERN.replace("'DEL', key", "'APPEND', key, ARGV[1]"), 0, bytes(60))
+        assert {drop_in.client.strlen(f"key:{number}") for number in range(0, count, 100)} == {460}
+
+
 def test_a_script_that_fills_the_container_leaves_room_for_the_replica(drop_in):
     filling = "for n = 1, 1e9 do redis.call('SET', ARGV[1] .. n, string.rep('x', 1000)) end"
     with surviving(drop_in, 512):

@@ -7,25 +7,25 @@ from node.memory.local_copies import LocalCopies
 def test_a_replica_that_is_away_keeps_room_for_all_the_data():
     copies = LocalCopies()
     whole = Usage(keys=100, outside=50 + 100 + 30)
-    copies.note(whole, 30, known_count=1, whole_count=1)
+    copies.note(whole, 30, 1, are_whole=True)
     assert copies.with_their_room(whole, 30) == whole
 
-    for known_count in (0, 1):
-        away = Usage(keys=120, outside=40)
-        copies.note(away, 0, known_count=known_count, whole_count=0)
-        assert copies.with_their_room(away, 0).outside == 50 + 120
+    away = Usage(keys=120, outside=40)
+    copies.note(away, 0, 1, are_whole=False)
+    assert copies.with_their_room(away, 0).outside == 50 + 120
     assert copies.with_their_room(Usage(keys=120, outside=300), 0).outside == 300
 
 
-def test_a_node_without_copies_keeps_no_room():
+def test_a_replica_that_has_left_for_good_keeps_no_room():
     copies = LocalCopies()
-    copies.note(Usage(keys=100, outside=80), 0, known_count=0, whole_count=0)
+    copies.note(Usage(keys=100, outside=180), 0, 1, are_whole=True)
+    copies.note(Usage(keys=100, outside=80), 0, 0, are_whole=False)
     assert copies.with_their_room(Usage(keys=100, outside=10), 0).outside == 10
 
 
 def test_a_neighbours_passing_buffer_takes_no_room_after_it_has_gone():
     copies = LocalCopies()
     for buffer_bytes in (0, 90 << 20):
-        copies.note(Usage(keys=100, outside=100 + buffer_bytes), 0, known_count=1, whole_count=1)
-    copies.note(Usage(keys=100), 0, known_count=0, whole_count=0)
+        copies.note(Usage(keys=100, outside=100 + buffer_bytes), 0, 1, are_whole=True)
+    copies.note(Usage(keys=100), 0, 1, are_whole=False)
     assert copies.with_their_room(Usage(keys=100), 0).outside < 1 << 20

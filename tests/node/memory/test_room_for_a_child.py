@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.memory import keeper
+from node.memory import gauge, keeper
 from node.memory.cgroup import CgroupLimit
 from tests.support.in_process import pipeline, start_node
 
@@ -23,7 +23,7 @@ class OwnCgroup:
     def __init__(self, directory):
         (directory / "memory.stat").write_text("anon 0\n")
         with open("/proc/self/statm") as file:
-            self._limit = CgroupLimit(int(file.read().split()[1]) * keeper._PAGE_BYTES + 100 * MB, directory)
+            self._limit = CgroupLimit(int(file.read().split()[1]) * gauge.PAGE_BYTES + 100 * MB, directory)
 
     def limit(self):
         return self._limit
@@ -40,7 +40,7 @@ def test_keys_give_way_and_a_child_that_cannot_fit_is_refused(tmp_path):
 
 
 async def make_room_in(directory: Path):
-    keeper.Cgroup = lambda: OwnCgroup(directory)
+    gauge.Cgroup = lambda: OwnCgroup(directory)
     async with trio.open_nursery() as nursery:
         await make_room(nursery, directory)
         nursery.cancel_scope.cancel()
@@ -65,11 +65,11 @@ async def make_room(nursery, tmp_path):
 async def test_a_node_that_cannot_evict_refuses_the_child_and_no_write(
     nursery, tmp_path, monkeypatch, setting
 ):
-    monkeypatch.setattr(keeper, "Cgroup", lambda: OwnCgroup(tmp_path))
+    monkeypatch.setattr(gauge, "Cgroup", lambda: OwnCgroup(tmp_path))
     monkeypatch.setattr(keeper, "MAKE_ROOM_S", math.inf)
     node, address = await start_node(nursery, tmp_path, "maxmemory=1gb", setting)
     await pipeline(address, *(f"SETRANGE {number} {MB // 8} x" for number in range(200)))
-    free_bytes = node.memory.budget.limit_bytes - node.memory._measure().total
+    free_bytes = node.memory.budget.limit_bytes - node.memory._gauge.measure().total
     async with node.memory.room_for(free_bytes) as has_room:
         assert not has_room
         assert await pipeline(address, "SET a 1", "DBSIZE") == [b"OK", 201]
