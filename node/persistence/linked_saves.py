@@ -15,12 +15,11 @@ from pathlib import Path
 from typing import Final
 
 from node.replication.history import StreamPosition
-from node.snapshots.disk import Files, FreshFile
+from node.snapshots.disk import Files
 
 LOOK_INTERVAL_MS: Final = 500
 PATIENCE_LOOKS: Final = 6  # the primary's rule falls due at about the same time as ours
 SAMPLES_MAX: Final = 1024
-COPY_BYTES: Final = 1 << 20
 
 type Stamps = dict[Path, tuple[int, int, int]]  # of each file: its inode, time and size
 
@@ -97,12 +96,6 @@ def link_beside(source: Path, own: Path) -> Path:
 
 def copy_beside(source: Path, own: Path) -> Path:
     """Like `link_beside`, with a flushed copy. An encrypted file is copied as it is."""
-    copy = FreshFile(Files(), own.with_name(f"{own.name}.link"))
-    try:
-        with source.open("rb") as original:
-            while piece := original.read(COPY_BYTES):
-                copy.write([piece])
-        copy.finish()
-    finally:
-        copy.discard()
-    return copy.path
+    copy = own.with_name(f"{own.name}.new")  # the next save overwrites what a kill leaves of it
+    Files().copy(source, copy)
+    return copy
