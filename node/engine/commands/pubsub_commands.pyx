@@ -32,7 +32,7 @@ cdef bint _has_room(Session s, PubSub pubsub) except -1:
     cdef Py_ssize_t before_bytes = pubsub.for_members.used_bytes + pubsub.for_shard.used_bytes
     cdef Py_ssize_t size_bytes = s.argv[1].len_bytes + s.argv[2].len_bytes + RELAY_BYTES
     cdef Py_ssize_t after_bytes = before_bytes + size_bytes
-    if before_bytes == full_bytes:
+    if before_bytes == full_bytes and s.running_script_or_multi:
         return False
 
     full_bytes = -1

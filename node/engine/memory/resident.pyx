@@ -28,7 +28,7 @@ cdef object keeper = None
 
 
 def review_with(reviewer):
-    """Registers the MemoryKeeper that the functions below ask; None if there is no limit."""
+    """Registers the Reviewer that the functions below ask; None if there is no limit."""
     global keeper
     keeper = reviewer
 
