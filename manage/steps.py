@@ -157,7 +157,7 @@ class Rebalance:
     plan: ClusterPlan
 
 
-type FollowStep = CheckSource | Follow | Switch | TakeWrites | Rebalance
+FollowStep = CheckSource | Follow | Switch | TakeWrites | Rebalance  # no `type`, because isinstance takes it
 type Step = (
     Start | ApplyConfig | End | Relaunch | Encrypt | Promote | Save | Scale | Stop | Erase | FollowStep
 )

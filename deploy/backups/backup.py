@@ -27,7 +27,7 @@ from deploy.backups.backup_files import files_with
 from deploy.backups.nodes_key import find_key_file
 from deploy.backups.single_file import claimed, names_a_file, receive_file
 from deploy.backups.survivors import begin_salvage
-from node.backups.attempts import Result, with_snapshots
+from node.backups.attempts import with_snapshots
 from node.backups.manifest import Manifest
 from node.backups.primaries import Primary, open_all
 from node.backups.receiver import receive_all
@@ -104,7 +104,7 @@ async def _save_file(address: Address, path: Path, reporter: Reporter, key_file:
         return await _receive(address, partial(receive_file, path, files, reporter), reporter, salvages=True)
 
 
-async def _receive(
+async def _receive[Result](
     address: Address,
     receive: Callable[[Sequence[Primary]], Awaitable[Result]],
     reporter: Reporter,

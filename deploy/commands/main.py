@@ -37,8 +37,8 @@ class MainParser(CommandParser):
 
         super().error(command_hint(self._words) or message)
 
-    def format_help(self) -> str:
-        lines = [self.format_usage(), str(self.description)]
+    def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
+        lines = [self.format_usage(formatter), str(self.description)]
         for purpose, commands in GROUPS.items():
             lines += ["", f"{purpose}:", *(f"    {each.name:16}{each.summary}" for each in commands)]
         return "\n".join([*lines, "", str(self.epilog), ""])
