@@ -73,9 +73,7 @@ class Parser(argparse.ArgumentParser):
             value = word.partition("=")[2] if word.startswith("-") and "=" in word else word
             if "://" in value or re.search(r":.*@", value, re.DOTALL):
                 message = message.replace(repr(value), "(a URL)").replace(value, "(a URL)")
-        choice = re.fullmatch(r"(.*invalid choice: '(.*)') \(choose from (.*)\)", message)
-        if choice and (hint := _suggestion(choice[2], choice[3].replace("'", "").split(", "))):
-            message = choice[1] + hint
+        message = re.sub(r", maybe you meant '(.*)'\? \(choose from .*\)", r"; did you mean \1?", message)
         self.exit(2, f"{self.prog}: {message} (see {self.prog} --help)\n")
 
 

@@ -9,11 +9,17 @@ from cpython.bytearray cimport PyByteArray_AS_STRING
 
 from node.engine.memory.span cimport span_of
 
-from os.path import commonprefix
+
+cdef bytes _common_start(list prefixes):
+    cdef bytes first = min(prefixes), last = max(prefixes)
+    cdef Py_ssize_t length = 0
+    while length < len(first) and first[length] == last[length]:
+        length += 1
+    return first[:length]
 
 
 cdef Branch *_grow(PrefixTree tree, dict owners, list prefixes, Branch *parent) except NULL:
-    cdef bytes prefix, text = commonprefix(prefixes)
+    cdef bytes prefix, text = _common_start(prefixes)
     cdef dict below = {}
     cdef Branch *branch
     for prefix in prefixes:
