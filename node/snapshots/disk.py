@@ -153,7 +153,8 @@ class Files:
             self.seek(source, begin)
             while data := self.read(source, SYNC_BYTES):
                 self.write(into, [data])
-                self.sync(into)  # a container's limit counts the pages that are not flushed
+                if len(data) == SYNC_BYTES:  # a container's limit counts the pages that are not flushed
+                    self.sync(into)
             self.sync(into)
         except OSError:
             self.remove(target)

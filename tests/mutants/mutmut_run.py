@@ -138,7 +138,7 @@ def _plant(module: str, selection: Selection) -> list[Planted]:
 
         around = [each for each in statements if each.lineno <= mutant.line <= each.end_lineno]
         def_line = next(each.lineno for each in around if isinstance(each, _FUNCTIONS))
-        shift = 1 + code.count("\n", 0, code.index(f"def {mangled}__mutmut_orig(")) - def_line
+        shift = 1 + code.count("\n", 0, code.index(f"def {mangled}__mutmut_orig")) - def_line
         planted.append(
             Planted(mutant, key, range(around[-1].lineno + shift, around[-1].end_lineno + shift + 1))
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 import sys
@@ -103,7 +104,7 @@ def test_targets_and_accepted_survivors_exist():
     for name in read_accepted():
         module, function, _ = name.split(": ", 2)
         assert module in targets, name
-        assert f"def {function}(" in (ROOT / module).read_text(), name
+        assert re.search(rf"def {function}[(\[]", (ROOT / module).read_text()), name
 
 
 @pytest.mark.parametrize("folder", ["deploy/backups", "router/dump"])
