@@ -373,7 +373,7 @@ class MemoryKeeper:
         evictor = self._engine.evictor
         evictor.set_ceiling(limits.data, limits.heap_room)
         self._replication.limit_memory(limits.window, second_copy=limits.second_copy)
-        self._engine.effects.limit_growth(self._replication.settings.window_bytes)  # after a script
+        self._reviewer.limit_backlog(self._replication.settings.window_bytes)
         if limits.data == evictor.limit_bytes <= usage.data:
             if self._replication.is_replica:
                 effect = "a replica can neither evict nor refuse, so give it as much memory as its primary"

@@ -31,6 +31,7 @@ class Reviewer:
         self._config, self._engine, self._replication = config, engine, replication
         self._gauge, self._relief = gauge, relief
         self._scripts = scripts_in(engine)
+        self._log_room_bytes = 0
         self._tidy_bytes = 0  # the fragmentation that the last compaction within a request has left
 
     def review_script(self, stored_bytes: int, stream_bytes: int, given_bytes: int) -> bool:
@@ -51,8 +52,16 @@ class Reviewer:
         evictor.set_ceiling(evictor.ceiling_bytes, budget.script_heap_room_bytes(usage, stored_bytes))
         self.limit_scripts(budget.script_bytes(usage))
         if effects.log_lag_bytes:  # the log takes nothing before the script ends, and a gap could lose writes
-            effects.limit_growth(budget.limit_bytes)
+            self._log_room_bytes = effects.log_lag_bytes + given_bytes + budget.share_bytes
+            self.limit_backlog(self._replication.settings.window_bytes)
         return keeps_stream
+
+    def limit_backlog(self, window_bytes: int) -> None:
+        """Lets it grow to this size, or more until the log has caught up with a long script."""
+        effects = self._engine.effects
+        if not effects.log_lag_bytes:
+            self._log_room_bytes = 0
+        effects.limit_growth(max(window_bytes, self._log_room_bytes))
 
     def limit_scripts(self, size_bytes: int) -> None:
         self._scripts.memory_limit_bytes = min(size_bytes, self._config.integer("script-memory-limit"))
