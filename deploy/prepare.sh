@@ -22,9 +22,11 @@ fail() {
     exit 1
 }
 
+is_new_enough() { "$1" -c 'import sys; sys.exit(sys.version_info < (3, 15))' >/dev/null 2>&1; }
+
 find_python() {
     for candidate in ${PYTHON:+"$PYTHON"} python3 python3.15; do
-        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 15))' >/dev/null 2>&1; then
+        if is_new_enough "$candidate"; then
             command -v "$candidate"
             return 0
         fi
@@ -34,8 +36,8 @@ find_python() {
 
 explain_python() {
     found=$("${PYTHON:-python3}" -c 'import platform; print(platform.python_version())' 2>/dev/null) ||
-        fail "no ${PYTHON:-python3} here: install Python 3.11 or newer (Debian, Ubuntu: apt-get install python3-dev python3-venv)"
-    fail "Python $found is too old: Grapevine needs 3.11 or newer. Install one (with uv: uv python install 3.13) and name it: make PYTHON=python3.13 ... Or $in_a_container"
+        fail "no ${PYTHON:-python3} here: install Python 3.15 (README.md, 'Start')"
+    fail "Python $found is too old: Grapevine needs 3.15. Install it (README.md, 'Start'), and put it on PATH or name it: make PYTHON=FILE ... Or $in_a_container"
 }
 
 # pip's own words are long and its exit status is always 1, so the log decides which line to print.
@@ -64,7 +66,7 @@ check_compiler() {
         for candidate in cc gcc clang; do
             command -v "$candidate" >/dev/null 2>&1 && CC=$candidate && export CC && break
         done
-        [ -n "${CC:-}" ] || fail "no C compiler here: install gcc or clang (Debian, Ubuntu: apt-get install gcc libc6-dev)"
+        [ -n "${CC:-}" ] || fail "no C compiler here: install GCC 16 (README.md, 'Start')"
         wanted=$CC
     fi
     # shellcheck disable=SC2086  # CC may carry options
@@ -75,7 +77,7 @@ check_compiler() {
         fail "Grapevine needs glibc, and '$wanted' builds for another C library, such as Alpine's musl: use a distribution with glibc, or $in_a_container"
     headers=$("$1" -c 'import sysconfig; print(sysconfig.get_path("include"))')
     [ -e "$headers/Python.h" ] ||
-        fail "Python's C headers are missing ($headers/Python.h): install them (Debian, Ubuntu: apt-get install python3-dev)"
+        fail "Python's C headers are missing ($headers/Python.h): install them, or a Python that has them (README.md, 'Start')"
     compiler_checked=yes
 }
 
@@ -130,13 +132,13 @@ drop_orphans() {
     done
 }
 
-# File times say nothing about a module that is gone.
+# File times say nothing about a module that is gone. One for another Python does not count.
 all_compiled() {
+    suffix=$("$python" -c 'import sysconfig; print(sysconfig.get_config_var("EXT_SUFFIX"))')
     find node/engine -name '*.pyx' | {
         while read -r source; do
             case $GRAPEVINE_TEST_MODULES$source in 0node/engine/testing/*) continue ;; esac
-            set -- "${source%.pyx}".*.so
-            [ -e "$1" ] || return 1
+            [ -e "${source%.pyx}$suffix" ] || return 1
         done
     }
 }
@@ -163,17 +165,29 @@ fi
 python=$root/.venv/bin/python
 identity="$root ${GRAPEVINE_BUILD:-release}"
 
-if ! "$python" -m pip --version >/dev/null 2>&1 || ! grep -qs "^command = .* $root/.venv\$" .venv/pyvenv.cfg; then
+if ! is_new_enough "$python" || ! "$python" -m pip --version >/dev/null 2>&1 ||
+    ! grep -qs "^command = .* $root/.venv\$" .venv/pyvenv.cfg; then
     system_python=$(find_python) || explain_python
     : >"$log"
     check_compiler "$system_python" # a missing compiler is worth knowing before anything is downloaded
     say "creating .venv with Python $("$system_python" -c 'import platform; print(platform.python_version())')"
-    rm -f .venv/.installed-* .venv/.registered .venv/.built .venv/.building
+    # `venv` would keep the links to an older Python. That Python's packages and compiled modules stay, under names with
+    # its version: a cluster that runs from here imports them until its processes have restarted.
+    is_new_enough "$python" || rm -f .venv/bin/python .venv/bin/python3* .venv/bin/pip3.*
+    for stamp in .venv/.installed-*; do
+        [ ! -e "$stamp" ] || : >"$stamp"
+    done
+    rm -f .venv/.registered .venv/.built .venv/.building .venv/.compiled
     "$system_python" -m venv "$root/.venv" >>"$log" 2>&1 || {
         if grep -q 'No space left on device' "$log"; then fail "cannot create .venv: no space left on the disk"; fi
-        fail "cannot create .venv: Python's venv module does not work (Debian, Ubuntu: apt-get install python3-venv; details: .venv/prepare.log)"
+        fail "cannot create .venv: Python's venv module does not work (some systems have it in a package of its own; details: .venv/prepare.log)"
     }
 fi
+
+# An empty stamp is a part that the previous Python had. A running cluster may need it, such as s3 for its backups.
+for stamp in .venv/.installed-*; do
+    [ ! -e "$stamp" ] || [ -s "$stamp" ] || extras="$extras ${stamp#.venv/.installed-}"
+done
 
 stale=
 for part in run $extras; do
@@ -187,7 +201,7 @@ if [ -n "$stale" ]; then
     pip_install --quiet --no-compile -r .venv/requirements.txt
     install_lz4
     # pip would use one processor for this. As with pip, a file that does not compile is no failure.
-    compile_python -x 'site-packages/.*/(_?[Tt]ests|lexers)/' .venv/lib
+    compile_python -x 'site-packages/.*/(_?[Tt]ests|lexers)/' "$("$python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')"
     for part in $stale; do printf '%s\n' "$identity" >".venv/.installed-$part"; done
 fi
 

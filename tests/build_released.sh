@@ -28,6 +28,11 @@ if [ "${1:-}" = --sources ]; then
     exit 0
 fi
 
+# The tests swap the two versions' files under one interpreter, so the release gets our Python. Its own pins of lupa and
+# PyStemmer have no build for that, so it gets ours too.
+python=$PWD/.venv/bin/python pins=$PWD/constraints.txt
+cd "$tree"
 # shellcheck disable=SC2046  # a list of words
-(cd "$tree" && env $(cat build.env) sh deploy/prepare.sh run >&2)
+env $(cat build.env) PYTHON="$python" GRAPEVINE_CONSTRAINTS="$pins" sh deploy/prepare.sh run >&2
+.venv/bin/python -c 'import Stemmer' 2>/dev/null || .venv/bin/python -m pip install --quiet --constraint "$pins" PyStemmer >&2
 echo "$tree/.venv/bin/grapevine"

@@ -29,6 +29,7 @@ EXTRAS = {
     "manage": ("manage",),
     "manage/kubernetes": ("manage", "kubernetes"),
     "node/backups/object_store.py": ("s3",),
+    "node/engine/data/compressed_rdb.py": ("lz4",),
     "deploy/kubernetes/kubeconfig.py": ("kubernetes",),
     "deploy/packaging/site.py": ("site",),
     "chaos/lifecycle/application": ("examples",),

@@ -36,7 +36,7 @@ def build_wheel(checkout: Path, target: Path) -> Path:
         (wheel,) = tagged.iterdir()
         target.mkdir(parents=True, exist_ok=True)
         # `pip install dist/*.whl` must find only one.
-        for older in target.glob(f"grapevine_cache-*-{wheel.name.split('-')[2]}-*.whl"):
+        for older in target.glob("grapevine_cache-*.whl"):
             older.unlink()
         return Path(shutil.move(wheel, target))
 

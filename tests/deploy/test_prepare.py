@@ -4,11 +4,11 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tomllib
 from pathlib import Path
 
 import pytest
-from packaging.markers import Marker
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
@@ -54,7 +54,7 @@ def tools(tmp_path: Path) -> Path:
 
 
 def write_python(
-    place: Path, *, headers: str = "/nowhere", version: str = "3.11.9", new_enough: bool = True
+    place: Path, *, headers: str = "/nowhere", version: str = "3.15.1", new_enough: bool = True
 ) -> Path:
     """A stand-in that answers the script's questions as another Python would."""
     python = place / "python3"
@@ -89,14 +89,14 @@ def complaint(done: subprocess.CompletedProcess[str]) -> str:
 
 
 def test_no_python(checkout: Path, tools: Path) -> None:
-    assert "no python3 here: install Python 3.11 or newer" in complaint(prepare(checkout, tools))
+    assert "no python3 here: install Python 3.15" in complaint(prepare(checkout, tools))
 
 
 def test_an_old_python(checkout: Path, tools: Path) -> None:
-    write_python(tools, version="3.9.2", new_enough=False)
+    write_python(tools, version="3.14.2", new_enough=False)
     line = complaint(prepare(checkout, tools))
 
-    assert "Python 3.9.2 is too old: Grapevine needs 3.11" in line
+    assert "Python 3.14.2 is too old: Grapevine needs 3.15" in line
     assert "make PYTHON=" in line
     assert "make image" in line
 
@@ -114,7 +114,7 @@ def test_macos_is_sent_to_the_container(checkout: Path, tools: Path) -> None:
 
 def test_no_compiler(checkout: Path, tools: Path) -> None:
     write_python(tools)
-    assert "no C compiler here: install gcc or clang" in complaint(prepare(checkout, tools))
+    assert "no C compiler here: install GCC 16" in complaint(prepare(checkout, tools))
 
 
 def test_a_compiler_that_is_not_there(checkout: Path, tools: Path) -> None:
@@ -171,15 +171,16 @@ def test_a_compiled_module_that_is_gone_is_made_again_and_one_without_a_source_g
     """The stamps say that everything is there. Modules may lie in sub-packages."""
     room = checkout / "node" / "engine" / "memory"
     room.mkdir(parents=True)
-    source, module, orphan = room / "table.pyx", room / "table.cpython-311.so", room / "moved.cpython-311.so"
-    for path in (source, module, orphan, checkout / "setup.py"):
+    source, module, orphan = room / "table.pyx", room / "table.cpython-315.so", room / "moved.cpython-315.so"
+    for path in (source, module, orphan, room / "table.cpython-311.so", checkout / "setup.py"):
         path.touch()
     binaries = checkout / ".venv" / "bin"
     binaries.mkdir(parents=True)
     (binaries / "Python.h").touch()
     python = binaries / "python"
     python.write_text(
-        f'#!/bin/sh\ncase "$*" in *include*) echo {binaries} ;; *build_ext*) touch {module} ;; esac\n'
+        f'#!/bin/sh\ncase "$*" in *include*) echo {binaries} ;; *build_ext*) touch {module} ;;\n'
+        "*EXT_SUFFIX*) echo .cpython-315.so ;; esac\n"
     )
     python.chmod(0o755)
     (checkout / ".venv" / "pyvenv.cfg").write_text(f"command = python3 -m venv {checkout}/.venv\n")
@@ -197,11 +198,11 @@ def test_a_compiled_module_that_is_gone_is_made_again_and_one_without_a_source_g
     (room.parent / "testing" / "wrapper.pyx").touch()
     (checkout / ".venv" / ".built").touch()
     assert prepare(checkout, tools).stdout == ""
-    (checkout / ".venv" / ".installed-test").touch()
+    (checkout / ".venv" / ".installed-test").write_text(f"{checkout} release\n")
     assert "compiling node/engine" in prepare(checkout, tools, CC=shutil.which("true") or "/bin/true").stdout
 
     # An interrupted build, and one of another variant, are not taken for done.
-    (room.parent / "testing" / "wrapper.cpython-311.so").touch()
+    (room.parent / "testing" / "wrapper.cpython-315.so").touch()
     assert prepare(checkout, tools).stdout == ""
     for stamp, variant in ((".building", "release"), (".built", "debug")):
         (checkout / ".venv" / ".built").unlink()
@@ -211,49 +212,97 @@ def test_a_compiled_module_that_is_gone_is_made_again_and_one_without_a_source_g
         )
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("missing", "other"), [("lz4", "PyStemmer"), ("PyStemmer", "lz4")])
-def test_a_rare_library_that_cannot_be_installed_stops_nothing(
-    checkout: Path, missing: str, other: str
-) -> None:
-    python = checkout / ".venv/bin/python"
-    python.parent.mkdir(parents=True)
+def write_environment(checkout: Path, python: Path, *, fails_for: str = "nothing") -> None:
+    """A stand-in for the Python of .venv, which notes in `installed` what pip was asked for."""
+    python.parent.mkdir(parents=True, exist_ok=True)
     python.write_text(
         '#!/bin/sh\ncase "$*" in\n'
         f'  "- "*) exec {sys.executable} "$@" ;;\n'
-        f"  *requirements.txt) ! grep -q {missing} .venv/requirements.txt ;;\n"
-        f"  *install*{missing}*) exit 1 ;;\n"
-        '  *install*) echo "$*" >>installed ;;\n'
-        "esac\n"
+        f"  *requirements.txt) tee -a installed <.venv/requirements.txt | grep -q {fails_for} && exit 1 ;;\n"
+        f"  *install*{fails_for}*) exit 1 ;;\n"
+        f"  *include*) echo {sysconfig.get_path('include')} ;;\n"
+        "esac\nexit 0\n"
     )
     python.chmod(0o755)
     (checkout / ".venv/pyvenv.cfg").write_text(f"command = python3 -m venv {checkout}/.venv\n")
     (checkout / ".venv/.built").write_text(f"{checkout} release\n")
+
+
+@pytest.mark.slow
+def test_a_failure_to_compile_lz4_stops_nothing(checkout: Path) -> None:
+    write_environment(checkout, checkout / ".venv/bin/python", fails_for="lz4")
     done = prepare(checkout, Path(os.environ["PATH"]))
+
     assert done.returncode == 0, done.stderr
-    assert f"could not install {missing}" in done.stdout
-    assert other in (checkout / "installed").read_text()
+    assert "could not install lz4" in done.stdout
+    assert "PyStemmer" in (checkout / "installed").read_text()
 
 
-@pytest.mark.parametrize("minor", range(11, 16))
-def test_pip_installs_the_rare_libraries_unasked_where_they_have_wheels(minor: int) -> None:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    installed = {
-        each.partition(";")[0]
-        for each in project["dependencies"]
-        if ";" not in each or Marker(each.partition(";")[2]).evaluate({"python_version": f"3.{minor}"})
-    }
-    for extra in ("lz4", "stemming"):
-        assert installed.issuperset(project["optional-dependencies"][extra]) == (minor < 15)
+@pytest.fixture
+def old_files(checkout: Path) -> list[Path]:
+    """Gives the checkout a .venv of Python 3.11 with the part s3. Returns what a cluster imports from it."""
+    files = [
+        checkout / ".venv/lib/python3.11/site-packages/trio/__init__.py",
+        checkout / "node/engine/table.cpython-311.so",
+    ]
+    for path in (*files, checkout / "node/engine/table.pyx", checkout / ".venv/bin/activate"):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+
+    old = write_python(checkout, version="3.11.9", new_enough=False)
+    for name in ("python", "python3", "python3.11"):
+        (checkout / ".venv/bin" / name).symlink_to(old)
+    (checkout / ".venv/pyvenv.cfg").write_text(f"command = python3 -m venv {checkout}/.venv\n")
+    for stamp in ("installed-run", "installed-s3", "registered", "built", "compiled"):
+        (checkout / f".venv/.{stamp}").write_text(f"{checkout} release\n")
+    return files
 
 
-@pytest.mark.parametrize("minor", range(11, 15))
-def test_the_constraints_pin_each_requirement_to_a_version_that_it_allows(minor: int) -> None:
+@pytest.mark.extended
+def test_the_environment_of_an_older_python_is_made_anew_beside_its_files(
+    checkout: Path, old_files: list[Path]
+) -> None:
+    """The first run has no package to install from. The second must still know the part s3."""
+    path, python = Path(os.environ["PATH"]), checkout / ".venv/bin/python"
+    done = prepare(checkout, path, PYTHON=sys.executable, PIP_CONFIG_FILE=os.devnull, PIP_NO_INDEX="1")
+    assert "could not install" in done.stderr
+    assert python.resolve() == Path(sys.executable).resolve()
+    assert not (checkout / ".venv/bin/python3.11").exists()
+
+    python.unlink()
+    write_environment(checkout, python)
+    done = prepare(checkout, path)
+
+    assert done.returncode == 0, done.stderr
+    assert "botocore" in (checkout / "installed").read_text()
+    assert all(each.exists() for each in old_files)
+
+
+def test_without_a_new_python_the_old_environment_stays(
+    checkout: Path, tools: Path, old_files: list[Path]
+) -> None:
+    write_python(tools, version="3.11.9", new_enough=False)
+
+    assert "Python 3.11.9 is too old" in complaint(prepare(checkout, tools))
+    assert (checkout / ".venv/bin/python").exists()
+    assert (checkout / ".venv/.installed-s3").read_text()
+
+
+def test_every_file_asks_for_the_same_python() -> None:
+    version = (ROOT / ".python-version").read_text().strip()
+
+    assert f'requires-python = ">={version}"' in (ROOT / "pyproject.toml").read_text()
+    assert f"version_info < ({version.replace('.', ', ')})" in (ROOT / "deploy/prepare.sh").read_text()
+    for page in ("README.md", "docs/start/install.md"):
+        assert f" python={version} " in (ROOT / page).read_text()
+
+
+def test_the_constraints_pin_each_requirement_to_a_version_that_it_allows() -> None:
     lines = (ROOT / "constraints.txt").read_text().splitlines()
     pinned = {
         pin.name: str(pin.specifier).removeprefix("==")
         for pin in (Requirement(line) for line in lines if not line.startswith("#"))
-        if not pin.marker or pin.marker.evaluate({"python_full_version": f"3.{minor}.0"})
+        if not pin.marker or pin.marker.evaluate()
     }
 
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())

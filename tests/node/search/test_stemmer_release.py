@@ -1,5 +1,6 @@
 """All nodes stem with one release of PyStemmer, or say that they do not."""
 
+import re
 import sys
 from importlib import metadata
 from pathlib import Path
@@ -12,8 +13,8 @@ from node.search import languages
 
 def test_the_package_asks_for_the_release_that_nodes_expect():
     major, minor = languages.STEMMER_RELEASE.split(".")
-    asked = f'"PyStemmer>={major}.{minor}.0,<{major}.{int(minor) + 1}"'
-    assert asked in (Path(__file__).parents[3] / "pyproject.toml").read_text()
+    asked = rf'"PyStemmer>={major}\.{minor}\.\d+,<{major}\.{int(minor) + 1}"'
+    assert re.search(asked, (Path(__file__).parents[3] / "pyproject.toml").read_text())
     assert languages.stemmer("english")(b"running") == b"run"
     assert languages.loaded_release() == languages.STEMMER_RELEASE
 
