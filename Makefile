@@ -1,7 +1,7 @@
 # Every target prepares .venv first (deploy/prepare.sh: quick when nothing changed).
 # Options for a target's command go into ARGS: make test ARGS="-k router -x"
 .DEFAULT_GOAL := help
-.PHONY: help up manage test long release-check nightly jitter quick peers constraints lowest pythons systems arm64 peerversions machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator owner interruptions site image build wheel bench lint clean
+.PHONY: help up manage test long release-check nightly jitter quick peers constraints lowest wheel-check systems arm64 peerversions machines frameworks awsclients sequences console sanitize mutants kubernetes partitions lifecycle operator owner interruptions site image build wheel bench lint clean
 ARGS ?=
 BIN := .venv/bin
 # The programs of `make peers`. `make test PEERS=` runs without them.
@@ -169,12 +169,12 @@ kubernetes: ## test the manifests on a real Kubernetes (yours, or a local one), 
 	@released="$$(sh tests/build_released.sh --sources)" && GRAPEVINE_RELEASED="$$released" \
 		$(BIN)/python -m pytest -m "kubernetes or not kubernetes" -o faulthandler_timeout=3600 $(or $(ARGS),tests/kubernetes tests/manage/test_pod_platform.py)
 
-# It needs root, debootstrap and slirp4netns, and tests what is committed.
+# It needs root, debootstrap, slirp4netns and micromamba, and tests what is committed.
 systems: ## run the README word for word, as an ordinary user on a bare Debian 12 and 13 (ARGS="-k debian-13": one)
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -s -m systems -o faulthandler_timeout=3600 tests/systems/test_readme.py $(ARGS)
 
-# It needs root, debootstrap, qemu-user-static, gcc-aarch64-linux-gnu and libc6-dev-arm64-cross.
+# It needs root, debootstrap, micromamba, qemu-user-static, gcc-aarch64-linux-gnu and libc6-dev-arm64-cross.
 arm64: ## cross-compile for arm64, and compare its replies under qemu with this machine's
 	$(PREPARE) test
 	@$(BIN)/python -m pytest -m systems -o faulthandler_timeout=3600 tests/systems/test_arm64.py $(ARGS)
@@ -183,9 +183,9 @@ peerversions: ## run the tests that use redis-server with Redis 7.2, 8.8, Valkey
 	$(PREPARE) test
 	@$(BIN)/python -m tests.peer_versions $(ARGS)
 
-pythons: ## build the wheel for Python 3.11 to 3.14, conda-forge's too, and run a cluster with each
-	$(PREPARE) run
-	@$(BIN)/python -m tests.pythons $(ARGS)
+wheel-check: ## build the wheel, install it without a compiler, and run a cluster and a drop-in from it
+	$(PREPARE) wheel
+	@$(BIN)/python -m tests.wheel_check
 
 lowest: ## run a node and a cluster with the lowest declared version of each dependency
 	$(PREPARE) test

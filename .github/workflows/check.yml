@@ -21,10 +21,11 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - name: Install the compiler and the servers that the tests compare with
+      - uses: ./.github/actions/tools
+      - name: Install the servers that the tests compare with
         run: |
           sudo apt-get update
-          sudo apt-get install -y python3-dev python3-venv gcc libc6-dev make redis-tools redis-server memcached git iproute2 iptables
+          sudo apt-get install -y make redis-tools redis-server memcached git iproute2 iptables
       - name: Restore the build cache
         id: restored
         uses: actions/cache/restore@v6

@@ -35,9 +35,7 @@ jobs:
           persist-credentials: false
       - name: Let root use the checkout, whose directory belongs to the runner's user
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v3
-        with:
-          init-shell: none
+      - uses: ./.github/actions/tools
       # This cache also holds the sanitizers' variant and the last release.
       - name: Restore the build cache
         id: restored

@@ -28,20 +28,17 @@ jobs:
     needs: version
     strategy:
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 40
-    container:
-      image: python:${{ matrix.python }}-bookworm # Debian 12 gives the wheels glibc 2.34
-      options: --init
     steps:
       - uses: actions/checkout@v7
+      - uses: ./.github/actions/tools # its compiler brings its own glibc, so the runner's does not decide the wheel's
       - name: Build the wheel, install it without a compiler, and take a cluster through a failover
-        run: make pythons ARGS=python3
+        run: make wheel-check
       - uses: actions/upload-artifact@v7
         with:
-          name: wheel-${{ matrix.python }}-${{ runner.arch }}
+          name: wheel-${{ runner.arch }}
           path: dist/*.whl
           if-no-files-found: error
 
@@ -51,6 +48,7 @@ jobs:
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v7
+      - uses: ./.github/actions/tools
       - run: sh deploy/packaging/release.sh sdist
       - uses: actions/upload-artifact@v7
         with:

@@ -2,7 +2,7 @@
 # Installs the files of this directory, which grapevine setup wrote for one machine, and starts its processes.
 # Run it as root. It restarts nothing: grapevine restart does that, one process at a time. The exception is a router that
 # begins or ceases to share its ports, or to serve its host's applications, because its addresses change.
-# PYTHON names the interpreter for the wheel (default: python3).
+# PYTHON names the interpreter for the wheel (default: python3.15, or else python3).
 set -eu
 cd "$(dirname "$0")"
 umask 022
@@ -13,7 +13,7 @@ fail() {
     exit 1
 }
 
-python=${PYTHON:-python3}
+python=${PYTHON:-$(command -v python3.15 || echo python3)}
 address=$(cat address)
 [ "$(id -u)" = 0 ] || fail "run $0 as root"
 [ -d /run/systemd/system ] || fail "this machine does not run systemd"
@@ -28,7 +28,12 @@ if [ -n "$wheel" ]; then
     version=${wheel#grapevine_cache-}
     home=/opt/grapevine-${version%%-*}-$(sha256sum "$wheel" | cut -c1-8)
     if [ ! -e "$home/installed" ]; then
-        "$python" -m venv --clear "$home" || fail "cannot create $home (Debian, Ubuntu: apt-get install python3-venv)"
+        "$python" -c 'import sys; sys.exit(sys.version_info < (3, 15))' ||
+            fail "$("$python" --version) is too old: install Python 3.15 (docs/start/install.md, 'Python for a service')"
+        case $(realpath "$(command -v "$python")") in
+            /home/* | /root/*) fail "the units cannot see $python in a home directory (docs/start/install.md, 'Python for a service')" ;;
+        esac
+        "$python" -m venv --clear "$home" || fail "cannot create $home: the venv module of $python does not work"
         "$home/bin/pip" install --quiet --disable-pip-version-check "./${wheel}[s3]" ||
             fail "cannot install $wheel with $("$python" --version): the wheel must be built for that version, and pip needs its index"
         touch "$home/installed"

@@ -1,4 +1,4 @@
-"""Builds deploy/Containerfile without a registry, on a base from debootstrap. Needs root and buildah."""
+"""Builds deploy/Containerfile without a registry, on Debian from debootstrap and Python from conda-forge."""
 
 from __future__ import annotations
 
@@ -12,14 +12,17 @@ from functools import cache, cached_property
 from pathlib import Path
 
 from node.version import GRAPEVINE_VERSION
-from tests.systems.debian import bootstrap, cache_directory, require
+from tests.systems.cross_compile import PYTHON_HOME
+from tests.systems.debian import bootstrap, cache_directory, install_python, require
 
 ROOT = Path(__file__).parents[2]
-PROGRAMS = ("buildah", "debootstrap")
+PROGRAMS = ("buildah", "debootstrap", "micromamba")
 # The sources of the last release, as `tests/build_released.sh --sources` prints them.
 RELEASED = Path(_sources) if (_sources := os.environ.get("GRAPEVINE_RELEASED")) else None
 RELEASED_TAG = "released"
+DEBIAN = "localhost/debian"
 ARCH = os.environ.get("GRAPEVINE_ARCH", "")
+ARCH_OPTIONS = [f"--arch={ARCH}"] if ARCH else []
 NOT_IN_SLIM = ("var/cache/apt", "usr/share/locale", "usr/share/man", "usr/share/doc")
 
 
@@ -27,6 +30,10 @@ def run(*words: str | Path, **environment: str) -> str:
     done = subprocess.run(words, env=os.environ | environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-4000:]
     return done.stdout.strip()
+
+
+def base_of(checkout: Path) -> str:
+    return re.findall(r"ARG BASE=(\S+)", (checkout / "deploy/Containerfile").read_text())[0]
 
 
 class Images:
@@ -40,10 +47,9 @@ class Images:
         self._platform = ["--pull-never", *([f"--platform=linux/{ARCH}"] if ARCH else [])]
         self.sbom = directory / "sbom.json" if shutil.which("syft") else None
 
-        self._base, self._suite = re.findall(
-            r"ARG BASE=(\S+:(\w+)-slim)", (ROOT / "deploy/Containerfile").read_text()
-        )[0]
-        self._make_base()
+        self._base = base_of(ROOT)
+        self._suite = self._base.rpartition("-")[2]
+        self._make_bases()
 
     def buildah(self, *words: str | Path) -> str:
         return run(*self._buildah, *words)
@@ -64,7 +70,7 @@ class Images:
         """All images that the machines of a local Kubernetes need."""
         images = {
             f"grapevine:{GRAPEVINE_VERSION}": self.ours,
-            "pause:1": self._derive(self._base, "pause", "--cmd=/usr/bin/sleep infinity"),
+            "pause:1": self._derive(DEBIAN, "pause", "--cmd=/usr/bin/sleep infinity"),
             "redis:8": self._derive(self.ours, "redis", "--entrypoint=[]", "--cmd=bash"),  # for its redis-cli
         }
         if RELEASED:
@@ -75,18 +81,24 @@ class Images:
             self.buildah("push", "--quiet", image, f"docker-archive:{archive}:docker.io/library/{name}")
         return archives
 
-    def _make_base(self) -> None:
-        """Under the name that the Containerfile asks for."""
+    def _make_bases(self) -> None:
+        """DEBIAN, and the same with Python under the name that the Containerfile asks for."""
         system = self._directory / "system"
-        arch = [f"--arch={ARCH}"] if ARCH else []
-        bootstrap(self._suite, system, *arch)
+        bootstrap(self._suite, system, *ARCH_OPTIONS)
         for folder in NOT_IN_SLIM:
             shutil.rmtree(system / folder)
+        self._commit(system, DEBIAN)
 
+        # Not in /usr/local, where its libraries would hide Debian's.
+        install_python(system, ARCH)
+        (system / "usr/local/bin/python3").symlink_to(f"/{PYTHON_HOME}/bin/python3")
+        self._commit(system, self._base)
+
+    def _commit(self, system: Path, name: str) -> None:
         container = self.buildah("from", "scratch")
         self.buildah("copy", "--quiet", container, system, "/")
-        self.buildah("config", *arch, "--cmd=bash", container)
-        self.buildah("commit", "--quiet", "--rm", container, self._base)
+        self.buildah("config", *ARCH_OPTIONS, "--cmd=bash", container)
+        self.buildah("commit", "--quiet", "--rm", container, name)
 
     def _derive(self, image: str, name: str, *settings: str) -> str:
         container = self.buildah("from", *self._platform, image)
@@ -96,7 +108,8 @@ class Images:
 
     def _build_released(self) -> str:
         settings = [f"--env={line}" for line in (RELEASED / "build.env").read_text().splitlines()]
-        base = self._derive(self._base, "base-of-released", *settings)
+        has_python = "/python:" in base_of(RELEASED)
+        base = self._derive(self._base if has_python else DEBIAN, "base-of-released", *settings)
         self._build(
             RELEASED, f"--build-arg=BASE={base}", f"--volume={RELEASED}:{RELEASED}:ro", "--tag=released"
         )

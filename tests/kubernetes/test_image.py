@@ -23,6 +23,7 @@ from node.version import GRAPEVINE_VERSION
 from tests.kubernetes.cluster import ROOT
 from tests.kubernetes.images import Images, images, run
 from tests.support.pages import blocks_of, section_of
+from tests.systems.cross_compile import PYTHON_HOME
 
 pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 
@@ -91,12 +92,15 @@ def test_the_image_has_the_pinned_libraries(image: Images) -> None:
 def test_the_image_is_small_and_has_no_build_tools(image: Images) -> None:
     assert not list(image.files.glob("usr/bin/*gcc*"))
     assert not list(image.files.glob("opt/grapevine/bin/pip*"))
-    assert int(run("du", "-sb", str(image.files)).split()[0]) < 250e6
+    assert not list(image.files.glob(f"{PYTHON_HOME}/lib/*/site-packages/pip"))
+
+    # 250 MB with the official base's Python. The one that stands in for it is several times as large.
+    assert int(run("du", "-sb", f"--exclude={image.files / PYTHON_HOME}", image.files).split()[0]) < 205e6
 
 
 def test_the_image_has_what_pods_and_the_manager_load(image: Images) -> None:
     script = (
-        "import grapevine, deploy.kubernetes.pod, manage.kubernetes.pods;"
+        "import grapevine, lz4.frame, deploy.kubernetes.pod, manage.kubernetes.pods;"
         "from importlib.resources import files; from manage.kubernetes.kustomization import build;"
         "print(*(each['kind'] for each in build(files('deploy') / 'kubernetes/base')))"
     )
@@ -126,4 +130,4 @@ def test_the_sbom_lists_debian_and_python_packages(image: Images) -> None:
         each["name"]: each.get("versionInfo") for each in json.loads(image.sbom.read_text())["packages"]
     }
     assert packages["grapevine-cache"] == GRAPEVINE_VERSION
-    assert packages.keys() >= {"libssl3t64", "python3", "trio", "cryptography"}
+    assert packages.keys() >= {"libssl3t64", "python", "trio", "cryptography"}

@@ -2,7 +2,7 @@
 # Process 1 of a test machine, in new mount, pid, cgroup, IPC and UTS namespaces: makes its root, and becomes systemd.
 # The root is an overlay of the host's, so all changes go to DISK. systemd sees only the units of the test, and
 # cannot write to /proc/sys or /sys.
-#   boot.sh DISK [STAND-IN]
+#   PYTHON_HOME=DIR boot.sh DISK [STAND-IN]
 set -eu
 disk=$1
 root=$disk/root
@@ -19,6 +19,9 @@ for each in null zero full random urandom tty; do cp -a /dev/$each dev/; done
 mkdir dev/shm dev/pts run/old
 mount -t devpts -o newinstance devpts dev/pts
 ln -s pts/ptmx dev/ptmx
+# The tests' Python, in a place that the units can see.
+mkdir -p usr/local/python
+mount --bind -o ro "$PYTHON_HOME" usr/local/python
 
 if [ ! -e test-units ]; then
     rm -rf etc/systemd/system etc/machine-id
@@ -34,7 +37,7 @@ if [ $# = 2 ]; then
     mkdir -p "$disk/../opt" && mount --bind "$disk/../opt" opt # so pip installs each wheel once
     for each in init systemctl journalctl; do
         rm -f usr/bin/$each
-        { echo '#!/usr/bin/python3' && cat "$2"; } >usr/bin/$each
+        { echo '#!/usr/local/python/bin/python3' && cat "$2"; } >usr/bin/$each
         chmod 755 usr/bin/$each
     done
 fi

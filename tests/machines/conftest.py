@@ -12,7 +12,7 @@ from chaos.hosts import HUB, ip, name
 from deploy.packaging.wheel import build_wheel
 from tests.cluster.local import kill_leftovers
 from tests.cluster.namespaces import machines
-from tests.machines.machine import PYTHON, ROOT, SCP, SSH, Machine, Workstation, save_journal
+from tests.machines.machine import ROOT, SCP, SSH, Machine, Workstation, save_journal
 
 NOT_PACKED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
 
@@ -27,9 +27,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 @pytest.fixture(scope="session")
 def wheels(tmp_path_factory):
     """The wheel in dist/, and its dependencies beside that."""
-    version = subprocess.getoutput(f"{PYTHON} -c 'import ensurepip, sys; print(sys.version_info[:2])'")
-    if os.geteuid() != 0 or not shutil.which("systemctl") or version != str(sys.version_info[:2]):
-        pytest.skip(f"the machines need root, systemd, and {PYTHON} with venv in the tests' version")
+    if os.geteuid() != 0 or not shutil.which("systemctl"):
+        pytest.skip("the machines need root and systemd")
     place = tmp_path_factory.mktemp("wheels")
     wheel = build_wheel(shutil.copytree(ROOT, place / "checkout", ignore=NOT_PACKED), place / "dist")
     shutil.rmtree(place / "checkout")

@@ -49,6 +49,7 @@ def start(place, namespace, name, service):
     lines += [f"ln -s usr/{each} {each}" for each in ("bin", "sbin", "lib", "lib64")]
     lines += ["mkdir etc", "cp /etc/ld.so.cache etc/"]
     mounts = [("/usr", "/usr", "ro"), ("/dev", "/dev", "ro"), (place / "image", place / "image", "ro")]
+    mounts.append((sys.base_prefix, sys.base_prefix, "ro"))  # the image's Python
     for volume in service["volumes"]:
         source = Path(volume["source"])
         if volume["type"] == "volume":

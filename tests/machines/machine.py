@@ -20,9 +20,9 @@ from tests.support.waiting import wait_until
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
-PYTHON = "/usr/bin/python3"
+PYTHON_FOLDER = "/usr/local/python/bin"  # on a machine; see boot.sh
 # As after a login: nothing of the tests' environment. pip finds the dependencies in /wheels.
-LOGIN = "env -i HOME=/root PATH=/usr/sbin:/usr/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels"
+LOGIN = f"env -i HOME=/root PATH=/usr/sbin:/usr/bin:{PYTHON_FOLDER} PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels"
 SSH = f"""#!/bin/sh
 pid=$(cat "$MACHINES/${{1#root@}}.pid") || exit 255
 shift
@@ -75,7 +75,14 @@ class Machine:
             )
             shutil.copytree(self._wheels, self._disk / "upper/wheels")
         unshare = "unshare --mount --pid --cgroup --ipc --uts --fork --kill-child"
-        words = [*unshare.split(), "sh", HERE / "boot.sh", self._disk]
+        words = [
+            "env",
+            f"PYTHON_HOME={sys.base_prefix}",
+            *unshare.split(),
+            "sh",
+            HERE / "boot.sh",
+            self._disk,
+        ]
         if self._cgroup is None:
             words.append(HERE / "init.py")
         else:

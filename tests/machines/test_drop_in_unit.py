@@ -1,28 +1,26 @@
 """The drop-in's unit takes the place of Debian's redis-server.service, under a real systemd."""
 
 import shlex
-import subprocess
-import sys
 import sysconfig
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.namespaces import machines
-from tests.machines.machine import ROOT, SSH, STAND_IN, Machine, Workstation
+from tests.machines.machine import PYTHON_FOLDER, ROOT, SSH, STAND_IN, Machine, Workstation
 from tests.support.waiting import wait_until
 
 REDIS_UNIT = Path("/lib/systemd/system/redis-server.service")
 UNIT = "grapevine-drop-in"
 KEYS = 200_000
-# The unit hides the home directories, where this checkout and its Python may be.
+# The unit hides the home directories, where this checkout and its packages may be.
 INSTALL = f"""
 mkdir -p /opt/grapevine/bin /opt/checkout /opt/packages
 mount --bind {ROOT} /opt/checkout
 mount --bind {sysconfig.get_path("purelib")} /opt/packages
 cat >/opt/grapevine/bin/grapevine <<'END'
 #!/bin/sh
-PYTHONPATH=/opt/packages exec /usr/bin/python3 /opt/checkout/grapevine.py "$@"
+PYTHONPATH=/opt/packages exec {PYTHON_FOLDER}/python3 /opt/checkout/grapevine.py "$@"
 END
 chmod 755 /opt/grapevine/bin/grapevine
 cp {REDIS_UNIT} /etc/systemd/system/
@@ -39,8 +37,6 @@ pytestmark = [
 @pytest.fixture
 def run(tmp_path):
     """Runs a script on a machine on which Redis serves."""
-    if f" 3.{sys.version_info.minor}." not in subprocess.getoutput("/usr/bin/python3 --version"):
-        pytest.skip("needs /usr/bin/python3 in the tests' version")
 
     def run(script):
         script = f"set -e; export REDISCLI_AUTH=secret; {script}"

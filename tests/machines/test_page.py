@@ -20,7 +20,7 @@ import pytest
 from chaos.hosts import HUB, ip, name
 from tests.cluster.namespaces import machines
 from tests.machines.docker import first_process
-from tests.machines.machine import HERE, PYTHON, ROOT, Workstation, save_journal
+from tests.machines.machine import HERE, ROOT, Workstation, save_journal
 from tests.machines.recipes import blocks, listing
 from tests.support.waiting import wait_until
 
@@ -304,7 +304,7 @@ def docker_host(tmp_path, wheels):
     docker = f'#!/bin/sh\nexec {sys.executable} {HERE / "docker.py"} {compose} {name("")} "$@"\n'
     station = Workstation(tmp_path, {"docker": docker})
     image = tmp_path / "image"
-    subprocess.run([PYTHON, "-m", "venv", "--without-pip", image], check=True)
+    subprocess.run([Path(sys.base_prefix, "bin/python3"), "-m", "venv", "--without-pip", image], check=True)
     pip = [sys.executable, "-m", "pip", "--python", image / "bin/python", "install", "-q", "--no-index"]
     subprocess.run([*pip, "--find-links", wheels, *(wheels / "dist").iterdir()], check=True)
     return station

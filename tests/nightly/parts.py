@@ -217,10 +217,10 @@ def _other_systems() -> list[Part]:
         Command("peer-versions", make("peerversions"), follows_tests=True),
     ]
     lowest = Command("lowest", make("lowest"), reads=("tests/lowest_versions.py",))
-    pythons = Command("pythons", make("pythons"), reads=("tests/pythons.py",))
+    wheel = Command("wheel-check", make("wheel-check"), reads=("tests/wheel_check.py",))
     return [
         *(_part(step.name, 20, step) for step in steps),
-        _part("python", 20, lowest, pythons),
+        _part("python", 20, lowest, wheel),
     ]
 
 

@@ -9,8 +9,10 @@ import pytest
 
 from chaos.launching import ServerProcess
 from engine_build.cache import choose_directory
+from tests.systems.cross_compile import PYTHON, PYTHON_HOME
 
 SUITES = {"debian-12": "bookworm", "debian-13": "trixie"}
+CONDA_PLATFORMS = {"amd64": "linux-64", "arm64": "linux-aarch64"}
 USER, USER_ID, HOME = "newcomer", 1000, "/home/newcomer"
 SLIRP_RESOLVER = "10.0.2.3"
 # Not chroot, which would forbid the user namespaces that a real machine allows.
@@ -56,6 +58,19 @@ def bootstrap(suite, root, *options):
         (root / "etc").mkdir(exist_ok=True)
         shutil.copy(bundle, root / "etc/pip.crt")
         (root / "etc/pip.conf").write_text("[global]\ncert = /etc/pip.crt\n")
+        (root / "etc/conda").mkdir(exist_ok=True)
+        (root / "etc/conda/condarc").write_text("ssl_verify: /etc/pip.crt\n")
+
+
+def install_python(root, arch=""):
+    """Puts conda-forge's Python into PYTHON_HOME of that system. `arch` is Debian's name of its processor."""
+    command = [
+        *("micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel=conda-forge"),
+        *("--always-copy", "--no-pyc", f"--prefix={root / PYTHON_HOME}", f"--relocate-prefix=/{PYTHON_HOME}"),
+        *([f"--platform={CONDA_PLATFORMS[arch]}"] if arch else []),
+    ]
+    done = subprocess.run([*command, f"python={PYTHON}"], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-2000:] + done.stderr
 
 
 class Machine:
@@ -72,8 +87,13 @@ class Machine:
             *("nsenter", *(f"--{option}=/proc/{self._pid}/ns/{name}" for option, name in spaces.items())),
             *("prlimit", "--nofile=1024:"),
             *("setpriv", f"--reuid={USER}", f"--regid={USER}", "--init-groups", "--reset-env"),
-            *("env", "LANG=C.UTF-8", "bash", "-ec", f"cd ~/{directory}\n{script}"),
+            *("env", "LANG=C.UTF-8", "bash", "-ec", f". ~/.exports; cd ~/{directory}\n{script}"),
         ]
+
+    def keep_exports(self, script):
+        """Its `export` lines apply to all later commands, as in one shell."""
+        lines = (line for line in script.splitlines(keepends=True) if line.startswith("export "))
+        (self.home / ".exports").write_text("".join(lines))
 
     def run(self, script, directory="."):
         """Shows its output, and fails if one of its lines does."""
@@ -87,13 +107,13 @@ class Machine:
 
 @contextmanager
 def bare_machine(suite, directory):
-    """A new machine with sudo and no other package. It can download, and its ports are its own."""
-    require("debootstrap", "slirp4netns")
+    """A new machine with only sudo and micromamba. It can download, and its ports are its own."""
+    require("debootstrap", "slirp4netns", "micromamba")
     root, cache = directory / "root", cache_directory(suite)
 
     with ExitStack() as ends:
         ends.callback(shutil.rmtree, root)
-        bootstrap(suite, root, "--include=sudo")
+        bootstrap(suite, root, "--include=sudo,ca-certificates")
         _configure(root)
         subprocess.run(["chown", "-R", f"{USER_ID}:{USER_ID}", cache], check=True)
 
@@ -115,6 +135,8 @@ def bare_machine(suite, directory):
 def _configure(root):
     subprocess.run(["chroot", root, "useradd", "--create-home", f"--uid={USER_ID}", USER], check=True)
     (root / HOME.lstrip("/") / ".cache").mkdir()
+    (root / HOME.lstrip("/") / ".exports").touch()
+    shutil.copy(shutil.which("micromamba"), root / "usr/local/bin")
 
     files = {
         "hosts": "127.0.0.1 localhost\n::1 localhost",

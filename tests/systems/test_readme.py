@@ -30,6 +30,7 @@ def machine(request, tmp_path_factory):
         start = section_of("README.md", "Start")
         client = f".venv/bin/python -c {shlex.quote(blocks_of(start, 'python')[0])}"
         assert serve(machine, blocks_of(start)[0], CLONE, f"{client}\nredis-cli get greeting") == "hello"
+        machine.keep_exports(blocks_of(start)[0])
         yield machine
 
 

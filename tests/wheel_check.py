@@ -1,19 +1,11 @@
-"""`make pythons`: builds the wheel for each Python version, installs it, and runs a cluster with it.
-
-Arguments name the interpreters. Without any, it takes conda-forge's 3.11 to 3.14 (with micromamba), and those
-of these versions that are on PATH. It works in build/pythons, and copies each wheel that passed to dist/.
-"""
+"""`make wheel-check`: builds the wheel into dist/, installs it, and runs a cluster and a drop-in with it."""
 
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
 import tempfile
-import time
-import tomllib
-import traceback
 from pathlib import Path
 
 from redis import Redis
@@ -23,11 +15,6 @@ from client.ports import free_ports
 from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[1]
-PLACE = ROOT / "build" / "pythons"
-VERSIONS = ("3.11", "3.12", "3.13", "3.14")
-NOT_SOURCES = shutil.ignore_patterns(
-    ".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info", "*.so"
-)
 KEYS = {f"key:{number}": b"%d" % number for number in range(200)}
 
 
@@ -37,36 +24,6 @@ def run(*words, cwd=None, env=None):
     )
     assert done.returncode == 0, f"{' '.join(map(str, words))}\n{done.stdout}{done.stderr}"
     return done.stdout
-
-
-def interpreters():
-    if not shutil.which("micromamba"):
-        raise SystemExit("grapevine: install micromamba, or name the interpreters: ARGS='python3.12 ...'")
-    for version in VERSIONS:
-        conda = PLACE / f"conda-{version}"
-        if not (conda / "bin/python").exists():
-            run("micromamba", "create", "-y", "-p", conda, "-c", "conda-forge", f"python={version}", "pip")
-        yield str(conda / "bin/python")
-        found = shutil.which(f"python{version}")
-        # pyenv has a stub on PATH even for a version that is not selected.
-        if found and subprocess.run([found, "-V"], capture_output=True, check=False).returncode == 0:
-            yield found
-
-
-def build(python, place, sources):
-    """The wheel, made as `make wheel` makes it."""
-    settings = tomllib.loads((sources / "pyproject.toml").read_text())
-    tools = [*settings["build-system"]["requires"], *settings["project"]["optional-dependencies"]["wheel"]]
-    checkout, builder = place / "checkout", place / "tools/bin/python"
-    shutil.rmtree(checkout, ignore_errors=True)
-    shutil.copytree(sources, checkout)
-    if not builder.exists():
-        run(python, "-m", "venv", place / "tools")
-    run(builder, "-m", "pip", "install", "--constraint", ROOT / "constraints.txt", *tools)
-    run(builder, "setup.py", "--quiet", "build_ext", "--inplace", cwd=checkout)
-    wheel = checkout / run(builder, "-m", "deploy.packaging.wheel", cwd=checkout).strip()
-    assert "manylinux" in wheel.name
-    return wheel
 
 
 def main_job(program, directory):
@@ -125,34 +82,18 @@ def drop_in_job(program, directory):
         run(program, "down", "--dir", directory, cwd=directory.parent)
 
 
-def main(pythons):
-    wheels, failed = {}, 0
-    PLACE.mkdir(parents=True, exist_ok=True)
+def main():
+    wheel = ROOT / run(sys.executable, "-m", "deploy.packaging.wheel", cwd=ROOT).strip()
+    assert "manylinux" in wheel.name
+
     with tempfile.TemporaryDirectory() as scratch:
-        sources = shutil.copytree(ROOT, Path(scratch, "sources"), ignore=NOT_SOURCES)
-        for number, python in enumerate(pythons or interpreters()):
-            began_s = time.monotonic()
-            name = run(python, "-c", "import sys; print(sys.version.partition(' (')[0])").strip()
-            version, home = ".".join(name.split(".")[:2]), Path(scratch, str(number))
-            try:
-                if version not in wheels:
-                    wheels[version] = build(python, PLACE / version, sources)
-                run(python, "-m", "venv", home)
-                run(home / "bin/pip", "install", "--only-binary=:all:", wheels[version])
-                main_job(home / "bin/grapevine", home / "cluster")
-                drop_in_job(home / "bin/grapevine", home / "drop-in")
-            except AssertionError:
-                traceback.print_exc()
-                failed += 1
-                print(f"{name} ({python}): FAILED", flush=True)
-            else:
-                (ROOT / "dist").mkdir(exist_ok=True)
-                shutil.copy(wheels[version], ROOT / "dist")
-                print(
-                    f"{name}: {wheels[version].name} works ({time.monotonic() - began_s:.0f} s)", flush=True
-                )
-    return 1 if failed else 0
+        home = Path(scratch)
+        run(sys.executable, "-m", "venv", home)
+        run(home / "bin/pip", "install", "--only-binary=:all:", wheel)
+        main_job(home / "bin/grapevine", home / "cluster")
+        drop_in_job(home / "bin/grapevine", home / "drop-in")
+    print(f"grapevine: {wheel.name} works")
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    main()
