@@ -1,7 +1,7 @@
 """Builds the immutable topology from the tables of the gossip cores."""
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar, cast
+from typing import cast
 
 from gossip.detector import Detector
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
@@ -25,8 +25,6 @@ from gossip.topology import (
 )
 from gossip.topology import Status as ViewStatus
 from gossip.votes import MessageError, Plain, Value, VoterSet
-
-_T = TypeVar("_T")
 
 
 class Views:
@@ -102,12 +100,12 @@ class Views:
         detector.vitals_moved.clear()
         return topology.with_members(changed)
 
-    def _parsed(self, decided: Mapping[str, Value], name: str, parse: Callable[[Plain], _T]) -> _T:
+    def _parsed[T](self, decided: Mapping[str, Value], name: str, parse: Callable[[Plain], T]) -> T:
         """The content of one register. Returns the same object while it does not change."""
         value, last = decided.get(name), self._contents.get(name)
         if last is None or last[0] is not value:
             last = self._contents[name] = (value, parse(None if value is None else value.data))
-        return cast(_T, last[1])
+        return cast(T, last[1])
 
     def _rules(self, decided: Mapping[str, Value]) -> Mapping[str, str]:
         """The ACL rules of every user that was ever set. Returns the same object while none changes."""

@@ -14,7 +14,7 @@ import logging
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -43,7 +43,6 @@ from manage.wire.model import Values
 from node.network.boundary import boundary
 
 log = logging.getLogger("grapevine.manage")
-T = TypeVar("T")
 
 POLL_S: Final = 0.2  # for a group that is changing
 POLL_SETTLED_S: Final = 2.0
@@ -144,7 +143,7 @@ class Manager:
         news = (each.message for each in reconciler.state.events if each.at_s == now_s)
         return [text for text in news if text.startswith("Warning:")]
 
-    async def _change(self, act: Callable[[], T]) -> T:
+    async def _change[T](self, act: Callable[[], T]) -> T:
         """Applies `act` to the state and saves it, or rolls back."""
         async with self._changing:
             try:

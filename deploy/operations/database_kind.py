@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -32,8 +32,6 @@ from node.cluster.time_limits import FREEZE_S
 from node.databases import SETTING
 from node.engine.data.database_layout import Place
 from node.kinds.change import KindChange, Stage, Step
-
-T = TypeVar("T")
 
 ATTEMPTS_MAX: Final = 3
 REPLY_MS: Final = 15_000
@@ -71,7 +69,7 @@ class DatabaseChange:
         """
         return await self._when_settled(self._plan_for, waits=waits)
 
-    async def _when_settled(self, work: Callable[[Sequence[NodeView]], Awaitable[T]], *, waits: bool) -> T:
+    async def _when_settled[T](self, work: Callable[[Sequence[NodeView]], Awaitable[T]], *, waits: bool) -> T:
         deadline = trio.current_time() + HEALED_S
         while True:
             try:

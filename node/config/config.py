@@ -21,7 +21,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from node.config.config_file import ConfigFile, UnreadableFile, split_rules, split_words, without_blanks
 from node.config.config_text import parameter_line, user_line
@@ -48,7 +48,6 @@ from node.config.redis_defaults import defaults_for
 from node.config.size_advice import size_advice
 
 type Apply = Callable[[Value], None]
-_Rendered = TypeVar("_Rendered")
 
 REWRITE_MARK: Final = "# Set while running"
 _INCLUDES_DEEP: Final = 8  # the depth limit, which also stops circular includes
@@ -244,11 +243,11 @@ class Config:
             return None
         return parameter.kind.show(self._values[parameter.name])
 
-    def rendered(self, render: Callable[[Config], _Rendered]) -> _Rendered:
+    def rendered[T](self, render: Callable[[Config], T]) -> T:
         """`render(self)`, kept until a value changes. Pass a module's function that reads only parameters."""
         if render not in self._rendered:
             self._rendered[render] = render(self)
-        kept: _Rendered = self._rendered[render]
+        kept: T = self._rendered[render]
         return kept
 
     def shown(self) -> dict[str, str]:

@@ -9,14 +9,11 @@ The pool has no clock and no socket of its own, so it also runs in the simulator
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 
 class Closable(Protocol):
     def abandon(self) -> None: ...
-
-
-Answer = TypeVar("Answer")
 
 
 class ConnectionPool[Line: Closable]:
@@ -30,7 +27,7 @@ class ConnectionPool[Line: Closable]:
     def is_empty(self) -> bool:
         return not any(self._idle.values())
 
-    async def ask(
+    async def ask[Answer](
         self,
         key: Hashable,
         dial: Callable[[], Awaitable[Line]],

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import msgspec
 import trio
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from node.network.member_pool import MemberPool
     from node.search.shard import Shard
 
-T = TypeVar("T")
 type Finish = Callable[[list[Gathering]], Steps[Reply]]
 
 RETRY_FOR_S: Final = 8.0  # longer than the failover from a silent primary
@@ -201,12 +200,12 @@ class FanOut:
         except msgspec.DecodeError as error:
             raise CommandError(f"ERR the answer of {address} cannot be read: {error}") from None
 
-    async def _compute(self, steps: Steps[T]) -> T:
+    async def _compute[T](self, steps: Steps[T]) -> T:
         """Like `_run`, for steps that read no keys. The first is usually the last, and does not wait."""
         is_done, result = await run_as_request(partial(_take_step, steps))
         return cast("T", result) if is_done else await self._run(steps)
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         """Runs the steps. Only one search takes a step per turn, however many are running."""
         with contextlib.closing(steps):
             while True:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
-from typing import TypeVar
 
 BYTES_MAX = 4096
-Item = TypeVar("Item")
 
 
 class Chance(random.Random):
@@ -18,7 +16,7 @@ class Chance(random.Random):
             return int(self.random() * start) if stop is None else super().randrange(start, stop, step)
         return start + int(self.random() * (stop - start))
 
-    def choice(self, seq: Sequence[Item]) -> Item:  # type: ignore[override]
+    def choice[Item](self, seq: Sequence[Item]) -> Item:  # type: ignore[override]
         return seq[int(self.random() * len(seq))]
 
 

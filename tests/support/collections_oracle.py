@@ -30,7 +30,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from hypothesis import strategies as st
 
@@ -50,13 +50,12 @@ REPORT_S = 30.0
 TIMES = frozenset({b"ttl", b"pttl", b"expiretime", b"pexpiretime", b"time"})
 # redis-server 7.0 miscounts these once entries were trimmed; test_stream_lag.py counts the entries instead.
 _PROGRESS = re.compile(rb"(\$3\r\nlag\r\n|\$12\r\nentries-read\r\n)[^\r]*")
-Item = TypeVar("Item")
 
 
 class Chooser(Protocol):
     """Who decides. Of several choices the first counts as the simplest."""
 
-    def pick(self, choices: Sequence[Item]) -> Item: ...
+    def pick[Item](self, choices: Sequence[Item]) -> Item: ...
     def number(self, low: int, high: int) -> int:
         """From low to high, both included."""
         ...
@@ -68,7 +67,7 @@ class Drawn:
     def __init__(self, data: st.DataObject) -> None:
         self._data = data
 
-    def pick(self, choices: Sequence[Item]) -> Item:
+    def pick[Item](self, choices: Sequence[Item]) -> Item:
         return self._data.draw(st.sampled_from(choices))
 
     def number(self, low: int, high: int) -> int:
@@ -81,7 +80,7 @@ class Rolled:
     def __init__(self, seed: int) -> None:
         self._chance = random.Random(seed).random
 
-    def pick(self, choices: Sequence[Item]) -> Item:
+    def pick[Item](self, choices: Sequence[Item]) -> Item:
         return choices[int(self._chance() * len(choices))]
 
     def number(self, low: int, high: int) -> int:

@@ -1,7 +1,4 @@
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import TypeVar
-
-_T = TypeVar("_T")
 
 class Stopped(Exception):
     """Ends a command that has changed nothing. Its argument is the client's error, as bytes."""
@@ -13,8 +10,8 @@ class Job[T]:
     """Runs the function for a trio task, as a request. It may halt, and end later."""
 
     done: bool
-    def __init__(self, function: Callable[[], _T]) -> None: ...
-    def result(self) -> _T:
+    def __init__(self, function: Callable[[], T]) -> None: ...
+    def result(self) -> T:
         """Returns or raises what the function did."""
 
 def is_halted() -> bool:
@@ -33,8 +30,8 @@ def call_postponed() -> None: ...
 def set_debug_halts(work: int) -> None:
     """Makes requests halt after so much work. 1: at every checkpoint. 0: only long ones halt."""
 
-def with_checkpoints[T](items: Iterable[_T], work: int = ...) -> Iterator[_T]:
+def with_checkpoints[T](items: Iterable[T], work: int = ...) -> Iterator[T]:
     """Yields the items, with a checkpoint before each. `work`: about the ns that one item takes."""
 
-def in_steps[T](function: Callable[[], _T]) -> Generator[None, None, _T]:
+def in_steps[T](function: Callable[[], T]) -> Generator[None, None, T]:
     """Runs the function, and yields at its checkpoints. It must read only copies and pinned values."""

@@ -1,7 +1,5 @@
 from collections.abc import Callable
-from typing import TypeVar, final
-
-_T = TypeVar("_T")
+from typing import final
 
 @final
 class QueryAccount:
@@ -20,6 +18,6 @@ class QueryMemory:
         """Raises CommandError if memory-limit has no room for it."""
 
 @final
-class CountedList(list[_T]):
+class CountedList[T](list[T]):
     @property
     def memory(self) -> QueryMemory: ...

@@ -39,14 +39,12 @@ import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from io import BytesIO
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from node.engine.requests.steps import SharedSteps, Steps, at_once
 
 if TYPE_CHECKING:
     from node.engine.requests.replies import Encoded
-
-T = TypeVar("T")
 
 
 class _Line:
@@ -136,7 +134,7 @@ class Rows:
 
     __slots__ = ("make", "sources")
 
-    def __init__(self, make: Callable[[T], Reply], sources: Sequence[T] | dict[bytes, T]) -> None:
+    def __init__[T](self, make: Callable[[T], Reply], sources: Sequence[T] | dict[bytes, T]) -> None:
         self.make: Callable[[Any], Reply] = make
         self.sources: Sequence[object] | dict[bytes, Any] = sources
 
