@@ -102,7 +102,7 @@ nightly: ## search for new failures for an hour, with a new seed, jitter and mut
 
 jitter: ## run the tests while all threads stall at random, to find races (ARGS="tests/cluster": only these)
 	$(PREPARE) test
-	@mkdir -p build && cc -O2 -shared -fPIC -o build/jitter.so tests/support/jitter.c
+	@mkdir -p build && cc -std=gnu23 -O2 -shared -fPIC -o build/jitter.so tests/support/jitter.c
 	@LD_PRELOAD=$(CURDIR)/build/jitter.so $(BIN)/python -m pytest -n 6 --dist loadfile --no-loadscope-reorder -m "not alone" $(ARGS)
 
 sanitize: ## run the engine's tests under the address and undefined-behaviour sanitizers

@@ -37,7 +37,7 @@ GRAPEVINE_BUILD=sanitize CC="$compiler" "$python" setup.py --quiet build_ext --i
     echo "grapevine: could not build node/engine with sanitizers (details: $log)" >&2
     exit 1
 }
-$compiler -O2 -shared -fPIC -o build/coverage.so tests/fuzz/coverage.c
+$compiler -std=gnu23 -O2 -shared -fPIC -o build/coverage.so tests/fuzz/coverage.c
 
 runtime=$($compiler -print-file-name=libasan.so)
 [ -e "$runtime" ] || { echo "grapevine: $compiler has no libasan.so: install gcc (Debian, Ubuntu: apt-get install gcc)" >&2; exit 1; }

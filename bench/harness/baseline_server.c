@@ -58,7 +58,7 @@ int main(int argc, char **argv) {
                 if (!answer(fd)) close(fd);
                 continue;
             }
-            fd = accept(listener, NULL, NULL);
+            fd = accept(listener, nullptr, nullptr);
             if (fd < 0) continue;
             setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
             watch(epoll_fd, fd);

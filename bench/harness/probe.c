@@ -40,6 +40,7 @@
 #include <sys/epoll.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -66,7 +67,7 @@ typedef struct {
 
 typedef struct {
     int fd;
-    void *tls; /* OpenSSL's SSL; NULL: plain */
+    void *tls; /* OpenSSL's SSL; nullptr: plain */
     uint32_t events;
     char *out; /* what is still to be sent: out_at .. out_len */
     size_t out_at, out_len, out_size;
@@ -80,7 +81,7 @@ typedef struct {
 } Connection;
 
 typedef struct {
-    char *text, *number; /* number: within text, or NULL */
+    char *text, *number; /* number: within text, or nullptr */
     uint32_t len;
 } Request;
 
@@ -131,13 +132,13 @@ static void complain(const char *what) {
     exit(2);
 }
 
-static uint64_t now_ns(void) {
+static uint64_t now_ns() {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
     return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
 }
 
-static uint64_t draw(void) { /* xorshift64* */
+static uint64_t draw() { /* xorshift64* */
     static uint64_t state;
     if (!state) state = options.seed * 0x9E3779B97F4A7C15u | 1;
     state ^= state >> 12;
@@ -205,7 +206,7 @@ static void *witness(void *nothing) {
         due += options.witness_us * 1000;
         until.tv_sec = (time_t)(due / 1000000000);
         until.tv_nsec = (long)(due % 1000000000);
-        clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &until, NULL);
+        clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &until, nullptr);
         now = now_ns();
         if (now < due + STILL_US * 1000) continue;
         pthread_mutex_lock(&still_lock);
@@ -216,7 +217,7 @@ static void *witness(void *nothing) {
     return nothing;
 }
 
-static void start_witnesses(void) {
+static void start_witnesses() {
     struct sched_param priority = {.sched_priority = WITNESS_PRIORITY};
     cpu_set_t all, one;
     if (sched_getaffinity(0, sizeof all, &all) < 0) fail("sched_getaffinity");
@@ -232,7 +233,7 @@ static void start_witnesses(void) {
         pthread_attr_setinheritsched(&attributes, PTHREAD_EXPLICIT_SCHED);
         pthread_attr_setschedpolicy(&attributes, SCHED_FIFO);
         pthread_attr_setschedparam(&attributes, &priority);
-        if ((errno = pthread_create(&thread, &attributes, witness, NULL))) fail("a witness at real-time priority");
+        if ((errno = pthread_create(&thread, &attributes, witness, nullptr))) fail("a witness at real-time priority");
     }
 }
 
@@ -271,16 +272,16 @@ static struct {
 } openssl;
 
 static void *openssl_function(const char *name) {
-    void *library = dlopen("libssl.so.3", RTLD_NOW), *found = library ? dlsym(library, name) : NULL;
+    void *library = dlopen("libssl.so.3", RTLD_NOW), *found = library ? dlsym(library, name) : nullptr;
     if (!found) complain("--tls needs OpenSSL 3 (Debian, Ubuntu: apt-get install libssl3)");
     return found;
 }
 
-static void load_openssl(void) {
+static void load_openssl() {
     void *(*method)(void) = openssl_function("TLS_client_method"), *(*create)(void *) = openssl_function("SSL_CTX_new");
     long (*control)(void *, int, long, void *) = openssl_function("SSL_CTX_ctrl");
     if (!(openssl.context = create(method()))) complain("no memory for TLS");
-    control(openssl.context, TLS_CTRL_MODE, TLS_PARTIAL_AND_MOVING_WRITES, NULL);
+    control(openssl.context, TLS_CTRL_MODE, TLS_PARTIAL_AND_MOVING_WRITES, nullptr);
     openssl.create = openssl_function("SSL_new");
     openssl.release = openssl_function("SSL_free");
     openssl.set_fd = openssl_function("SSL_set_fd");
@@ -438,9 +439,9 @@ static void one_line(Connection *c, uint64_t now) {
     const char *line = c->line;
     if (options.memcached) {
         if (!strncmp(line, "VA ", 3))
-            c->skip_bytes = strtoull(line + 3, NULL, 10) + 2;
+            c->skip_bytes = strtoull(line + 3, nullptr, 10) + 2;
         else if (!strncmp(line, "VALUE ", 6)) {
-            c->skip_bytes = strtoull(strrchr(line, ' '), NULL, 10) + 2;
+            c->skip_bytes = strtoull(strrchr(line, ' '), nullptr, 10) + 2;
             c->hit = 1;
         } else if (!strcmp(line, "END")) {
             one_reply(c, now, !c->hit);
@@ -455,7 +456,7 @@ static void one_line(Connection *c, uint64_t now) {
     } else if (*line == '$' && line[1] == '-')
         one_reply(c, now, 1);
     else if (*line == '$')
-        c->skip_bytes = strtoull(line + 1, NULL, 10) + 2;
+        c->skip_bytes = strtoull(line + 1, nullptr, 10) + 2;
     else if (*line == '*' && atoll(line + 1) > 0)
         c->elements += (uint64_t)atoll(line + 1) - 1;
     else if (*line == '+' || *line == ':' || *line == '*')
@@ -517,7 +518,7 @@ static void open_connection(Connection *c) {
     if (!c->asked && !(c->asked = calloc(QUEUE, sizeof *c->asked))) fail("memory");
 }
 
-static int more_to_ask(void) { return !options.count || sent < options.count; }
+static int more_to_ask() { return !options.count || sent < options.count; }
 
 static void ask_batch(Connection *c) {
     uint64_t now = now_ns();
@@ -531,7 +532,7 @@ static void ask_batch(Connection *c) {
 }
 
 /* Sends what is due; returns how long until the next, in ns. */
-static uint64_t keep_rate(void) {
+static uint64_t keep_rate() {
     for (;;) {
         uint64_t due = began_ns + (uint64_t)((double)paced / options.rate * 1e9), now = now_ns();
         Connection *c = &connection[paced % (uint64_t)options.connections];
@@ -543,7 +544,7 @@ static uint64_t keep_rate(void) {
     }
 }
 
-static void control(void) {
+static void control() {
     static char line[64];
     static size_t len;
     char got[64];
@@ -566,7 +567,7 @@ static void read_options(int argc, char **argv) {
                     : !strcmp(name, "--tls")       ? &options.tls
                     : !strcmp(name, "--turns")     ? &options.turns
                     : !strcmp(name, "--reconnect") ? &options.reconnect
-                                                   : NULL;
+                                                   : nullptr;
         if (flag) {
             *flag = 1;
             continue;
@@ -580,14 +581,14 @@ static void read_options(int argc, char **argv) {
         else if (!strcmp(name, "--connections")) options.connections = atoi(argv[at]);
         else if (!strcmp(name, "--pipeline")) options.pipeline = atoi(argv[at]);
         else if (!strcmp(name, "--rate")) options.rate = atof(argv[at]);
-        else if (!strcmp(name, "--keys")) options.keys = strtoull(argv[at], NULL, 10);
-        else if (!strcmp(name, "--first-key")) options.first_key = strtoull(argv[at], NULL, 10);
-        else if (!strcmp(name, "--value-bytes")) options.value_bytes = strtoull(argv[at], NULL, 10);
+        else if (!strcmp(name, "--keys")) options.keys = strtoull(argv[at], nullptr, 10);
+        else if (!strcmp(name, "--first-key")) options.first_key = strtoull(argv[at], nullptr, 10);
+        else if (!strcmp(name, "--value-bytes")) options.value_bytes = strtoull(argv[at], nullptr, 10);
         else if (!strcmp(name, "--sets")) options.sets = atoi(argv[at]);
-        else if (!strcmp(name, "--count")) options.count = strtoull(argv[at], NULL, 10);
-        else if (!strcmp(name, "--expire-at-ms")) options.expire_at_ms = strtoll(argv[at], NULL, 10);
-        else if (!strcmp(name, "--witness-us")) options.witness_us = strtoull(argv[at], NULL, 10);
-        else if (!strcmp(name, "--seed")) options.seed = strtoull(argv[at], NULL, 10);
+        else if (!strcmp(name, "--count")) options.count = strtoull(argv[at], nullptr, 10);
+        else if (!strcmp(name, "--expire-at-ms")) options.expire_at_ms = strtoll(argv[at], nullptr, 10);
+        else if (!strcmp(name, "--witness-us")) options.witness_us = strtoull(argv[at], nullptr, 10);
+        else if (!strcmp(name, "--seed")) options.seed = strtoull(argv[at], nullptr, 10);
         else if (!strcmp(name, "--user")) options.user = argv[at];
         else if (!strcmp(name, "--password")) options.password = argv[at];
         else if (!strcmp(name, "--mix")) read_mix(argv[at]);
@@ -600,7 +601,7 @@ static void read_options(int argc, char **argv) {
 }
 
 /* Until options.count requests are answered, or without a count until the input ends. */
-static void run(void) {
+static void run() {
     struct epoll_event events[256];
     uint64_t heard_ns = began_ns = phase_ns = now_ns();
     paced = 0;
@@ -609,7 +610,7 @@ static void run(void) {
     while (!options.count || answered < options.count) {
         uint64_t wait_ns = options.rate > 0 ? keep_rate() : 1000000000;
         struct timespec wait = {.tv_sec = (time_t)(wait_ns / 1000000000), .tv_nsec = (long)(wait_ns % 1000000000)};
-        int count = epoll_pwait2(epoll_fd, events, 256, &wait, NULL);
+        int count = (int)syscall(SYS_epoll_pwait2, epoll_fd, events, 256, &wait, nullptr, 0L); /* glibc 2.34 has no wrapper */
         if (count < 0 && errno != EINTR) fail("epoll_pwait2");
         if (count > 0) heard_ns = now_ns();
         else if (options.turns && (now_ns() - heard_ns) / 1000000000 >= SILENT_S_MAX) complain("the server does not answer");
@@ -640,7 +641,7 @@ int main(int argc, char **argv) {
     if (options.tls) load_openssl();
     for (int number = 0; number < options.connections; number++) open_connection(&connection[number]);
     if (!options.count && !options.turns) {
-        struct epoll_event event = {.events = EPOLLIN, .data.ptr = NULL};
+        struct epoll_event event = {.events = EPOLLIN, .data.ptr = nullptr};
         if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, 0, &event) < 0) fail("standard input");
     }
     if (options.witness_us) start_witnesses();

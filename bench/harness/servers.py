@@ -174,7 +174,9 @@ def built(name: str, directory: Path, *flags: str) -> Path:
     """
     source = Path(__file__).with_name(name)
     program = directory / f"bench-{source.stem}"
-    words = [*shlex.split(os.environ.get("CC", "cc")), "-O2", "-pthread", str(source), "-o", str(program)]
+    words = [*shlex.split(os.environ.get("CC", "cc")), "-std=gnu23", "-O2", "-pthread"]
+    words += ["-idirafter", "/usr/include"]  # conda-forge's compiler would not find valgrind's header
+    words += [str(source), "-o", str(program)]
     try:
         done = subprocess.run([*words, *flags], capture_output=True, text=True, check=False)
     except FileNotFoundError:

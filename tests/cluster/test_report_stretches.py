@@ -115,7 +115,7 @@ def measuring(folder):
     folder.mkdir(parents=True)
     library = folder.with_suffix(".so")
     source = ROOT / "tests/support/stretches.c"
-    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    subprocess.run(["cc", "-std=gnu23", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
     return os.environ | {"LD_PRELOAD": str(library), "STRETCHES": str(folder)}
 
 

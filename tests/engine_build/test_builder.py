@@ -106,7 +106,7 @@ def test_an_error_fails_the_build_and_names_its_line(tmp_path: Path, name: str) 
 @pytest.mark.parametrize("variant", VARIANTS)
 def test_every_compiler_rejects_what_gcc_14_rejects(variant: str, code: str) -> None:
     def compiles(text: str) -> bool:
-        command = ["cc", *VARIANTS[variant].compile_flags, "-fsyntax-only", "-xc", "-"]
+        command = ["cc", "-std=gnu23", *VARIANTS[variant].compile_flags, "-fsyntax-only", "-xc", "-"]
         return subprocess.run(command, input=text, text=True, check=False).returncode == 0
 
     assert compiles("int n;")

@@ -13,14 +13,14 @@ static uint8_t counts[PLACES]; /* of the input that runs */
 static uint8_t known[PLACES];  /* bit per size, over all inputs */
 static uintptr_t before;
 static int listening;
-static __thread __attribute__((tls_model("initial-exec"))) uint64_t *blocks;
+[[gnu::tls_model("initial-exec")]] static thread_local uint64_t *blocks;
 
 /* From now on, each block that this thread runs adds one to *total. `grapevine bench growth --counts` reads it. */
 void coverage_count_blocks(uint64_t *total) {
     blocks = total;
 }
 
-void __sanitizer_cov_trace_pc(void) {
+void __sanitizer_cov_trace_pc() {
     uintptr_t here;
     uint8_t *count;
     if (blocks)
@@ -34,14 +34,14 @@ void __sanitizer_cov_trace_pc(void) {
     before = here >> 1;
 }
 
-void coverage_begin(void) {
+void coverage_begin() {
     memset(counts, 0, sizeof counts);
     before = 0;
     listening = 1;
 }
 
 /* How many edges, or sizes of their counts, were never seen before this input. */
-int coverage_end(void) {
+int coverage_end() {
     int news = 0;
     listening = 0;
     for (size_t word = 0; word < PLACES; word += 8) {
@@ -67,7 +67,7 @@ int coverage_end(void) {
     return news;
 }
 
-int coverage_edges(void) {
+int coverage_edges() {
     int edges = 0;
     for (size_t at = 0; at < PLACES; at++)
         edges += known[at] != 0;

@@ -74,7 +74,7 @@ def without(rows, directory, work):
     """Returns `work(environment)`. The processes that it starts with this environment lack the rows."""
     library = directory / "hidden_files.so"
     source = Path(__file__).with_name("hidden_files.c")
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    subprocess.run(["cc", "-std=gnu23", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
     environment = os.environ | {
         "LD_PRELOAD": f"{os.environ.get('LD_PRELOAD', '')} {library}",
         "HIDDEN_FILES": " ".join(each for each in rows if isinstance(each, str)),

@@ -9,7 +9,7 @@
 
 static int is_hidden(const char *path) {
     const char *patterns = getenv("HIDDEN_FILES");
-    char *rest = patterns ? strdupa(patterns) : NULL;
+    char *rest = patterns ? strdupa(patterns) : nullptr;
     while (rest) {
         if (fnmatch(strsep(&rest, " "), path, 0) == 0) {
             errno = ENOENT;
@@ -19,10 +19,10 @@ static int is_hidden(const char *path) {
     return 0;
 }
 
-#define REAL(function) ((__typeof__(&function)) dlsym(RTLD_NEXT, #function))
+#define REAL(function) ((typeof(&function)) dlsym(RTLD_NEXT, #function))
 
 int open(const char *path, int flags, int mode) { return is_hidden(path) ? -1 : REAL(open)(path, flags, mode); }
 
 int open64(const char *path, int flags, int mode) { return is_hidden(path) ? -1 : REAL(open64)(path, flags, mode); }
 
-void *opendir(const char *path) { return is_hidden(path) ? NULL : REAL(opendir)(path); }
+void *opendir(const char *path) { return is_hidden(path) ? nullptr : REAL(opendir)(path); }

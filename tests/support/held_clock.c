@@ -12,10 +12,10 @@
 
 static volatile const int64_t *held_us;
 
-__attribute__((constructor)) static void open_clock(void) {
+[[gnu::constructor]] static void open_clock() {
     const char *path = getenv("HELD_CLOCK");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    void *place = file < 0 ? MAP_FAILED : mmap(NULL, sizeof *held_us, PROT_READ, MAP_SHARED, file, 0);
+    void *place = file < 0 ? MAP_FAILED : mmap(nullptr, sizeof *held_us, PROT_READ, MAP_SHARED, file, 0);
     if (place == MAP_FAILED)
         abort();
     held_us = place;

@@ -28,7 +28,10 @@ class HeldClock:
         self._directory = tempfile.TemporaryDirectory(prefix="grapevine-clock-")
         folder = Path(self._directory.name)
         self._library, self._file = folder / "held_clock.so", folder / "now"
-        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", str(self._library), str(_SOURCE)], check=True)
+        subprocess.run(
+            ["cc", "-std=gnu23", "-O2", "-shared", "-fPIC", "-o", str(self._library), str(_SOURCE)],
+            check=True,
+        )
         self._file.write_bytes(START_US.to_bytes(8, "little"))
         with self._file.open("r+b") as file:
             self._now = mmap.mmap(file.fileno(), 8)

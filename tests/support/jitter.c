@@ -20,13 +20,13 @@ enum { STALLED_ONE_IN = 10, CREDIT_US_MAX = 200000 };
 enum { OFTEN = 3, SOMETIMES = 10, RARELY = 30 }; /* one of so many calls stalls */
 
 #define FIND_REAL(name)                \
-    static __typeof__(name) *real;     \
+    static typeof(name) *real;     \
     if (!real) real = dlsym(RTLD_NEXT, #name)
 
-static __thread uint64_t state;
-static __thread int64_t credit_us, credited_us;
+static thread_local uint64_t state;
+static thread_local int64_t credit_us, credited_us;
 
-static uint64_t draw(void) {
+static uint64_t draw() {
     state = state * 6364136223846793005u + 1442695040888963407u;
     return state >> 33;
 }
@@ -44,7 +44,7 @@ static void stall(unsigned one_in) {
         int64_t stall_us = 1000 << draw() % 8;
         stall_us += draw() % stall_us * 3 / 4;
         credit_us -= stall_us;
-        nanosleep(&(struct timespec){0, stall_us * 1000}, NULL);
+        nanosleep(&(struct timespec){0, stall_us * 1000}, nullptr);
     }
     errno = saved_errno;
 }
@@ -116,7 +116,7 @@ int sem_wait(sem_t *semaphore) {
 /* The thread wakes up late. It must not hold the lock meanwhile, or the stalls of a pool's threads would add up. */
 int pthread_cond_wait(pthread_cond_t *condition, pthread_mutex_t *lock) {
     /* Before glibc 2.36, dlsym finds the oldest version of this function, whose condition has another layout. */
-    static __typeof__(pthread_cond_wait) *real;
+    static typeof(pthread_cond_wait) *real;
     if (!real) real = dlvsym(RTLD_NEXT, "pthread_cond_wait", "GLIBC_2.3.2");
     if (!real) real = dlsym(RTLD_NEXT, "pthread_cond_wait");
     int result = real(condition, lock);

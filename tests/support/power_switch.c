@@ -18,7 +18,7 @@
 
 static int notes = -1;
 
-__attribute__((constructor)) static void open_notes(void) {
+[[gnu::constructor]] static void open_notes() {
     const char *path = getenv("POWER_SWITCH");
     notes = path ? open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC) : -1;
     if (notes < 0)
@@ -39,10 +39,10 @@ static void note_size(ino_t inode, off_t size) {
 static void list(int directory, const char *fresh) {
     int again = openat(directory, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     int file = openat(notes, fresh, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    DIR *entries = again < 0 ? NULL : fdopendir(again);
-    if (file < 0 || entries == NULL)
+    DIR *entries = again < 0 ? nullptr : fdopendir(again);
+    if (file < 0 || entries == nullptr)
         abort();
-    for (struct dirent *entry; (entry = readdir(entries)) != NULL;) {
+    for (struct dirent *entry; (entry = readdir(entries)) != nullptr;) {
         struct stat facts;
         char name[40];
         if (fstatat(directory, entry->d_name, &facts, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(facts.st_mode))

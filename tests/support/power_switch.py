@@ -31,7 +31,10 @@ class PowerSwitch:
         folder = Path(self._directory.name)
         self._notes, self._library = folder / "notes", folder / "power_switch.so"
         self._notes.mkdir()
-        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", str(self._library), str(_SOURCE)], check=True)
+        subprocess.run(
+            ["cc", "-std=gnu23", "-O2", "-shared", "-fPIC", "-o", str(self._library), str(_SOURCE)],
+            check=True,
+        )
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -10,9 +10,9 @@
 
 static volatile const int64_t *shift_s;
 
-__attribute__((constructor)) static void open_clock(void) {
+[[gnu::constructor]] static void open_clock() {
     int file = open(getenv("SHIFTED_CLOCK"), O_RDONLY | O_CLOEXEC);
-    void *place = mmap(NULL, sizeof *shift_s, PROT_READ, MAP_SHARED, file, 0);
+    void *place = mmap(nullptr, sizeof *shift_s, PROT_READ, MAP_SHARED, file, 0);
     if (place == MAP_FAILED)
         abort();
     shift_s = place;
@@ -20,7 +20,7 @@ __attribute__((constructor)) static void open_clock(void) {
 
 int clock_gettime(clockid_t clock, struct timespec *into) {
     int result = syscall(SYS_clock_gettime, clock, into);
-    if (result == 0 && clock == CLOCK_REALTIME && shift_s != NULL)
+    if (result == 0 && clock == CLOCK_REALTIME && shift_s != nullptr)
         into->tv_sec += *shift_s;
     return result;
 }

@@ -15,7 +15,9 @@ class ShiftedClock:
         folder = Path(tempfile.mkdtemp(dir=place))
         self._library, self._file = folder / "shifted_clock.so", folder / "shift"
         source = Path(__file__).with_suffix(".c")
-        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", self._library, source], check=True)
+        subprocess.run(
+            ["cc", "-std=gnu23", "-O2", "-shared", "-fPIC", "-o", self._library, source], check=True
+        )
         self._file.touch()
         self.shift(shift_s)
 

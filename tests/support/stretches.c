@@ -17,9 +17,9 @@
 enum { CALLERS_MAX = 16 };
 
 static volatile int64_t *longest_ns;
-static __thread int64_t polled_ns;
+static thread_local int64_t polled_ns;
 
-static int64_t thread_ns(void) {
+static int64_t thread_ns() {
     struct timespec now;
     clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
     return now.tv_sec * 1000000000LL + now.tv_nsec;
@@ -27,7 +27,7 @@ static int64_t thread_ns(void) {
 
 /* Trio polls too, but serves no client. The answers are kept, because dladdr is slow. */
 static int serves_clients(void *caller) {
-    static __thread struct { void *caller; int serves; } known[CALLERS_MAX];
+    static thread_local struct { void *caller; int serves; } known[CALLERS_MAX];
     int at = 0;
     while (at < CALLERS_MAX - 1 && known[at].caller && known[at].caller != caller) at++;
     if (known[at].caller != caller) {
@@ -39,24 +39,24 @@ static int serves_clients(void *caller) {
     return known[at].serves;
 }
 
-static void open_result(void) {
+static void open_result() {
     char path[4096];
     snprintf(path, sizeof path, "%s/%d", getenv("STRETCHES"), getpid());
     int file = open(path, O_RDWR | O_CREAT, 0600);
     if (file < 0 || ftruncate(file, sizeof *longest_ns)) abort();
-    longest_ns = mmap(NULL, sizeof *longest_ns, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    longest_ns = mmap(nullptr, sizeof *longest_ns, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     close(file);
 }
 
 int epoll_wait(int poller, struct epoll_event *events, int room, int timeout_ms) {
     if (room == 1 || !serves_clients(__builtin_return_address(0)))  /* 1: the poll of new connections */
-        return epoll_pwait(poller, events, room, timeout_ms, NULL);
+        return epoll_pwait(poller, events, room, timeout_ms, nullptr);
 
     if (!longest_ns) open_result();
     int64_t stretch_ns = thread_ns() - polled_ns;
     if (polled_ns && stretch_ns > *longest_ns) *longest_ns = stretch_ns;
 
-    int count = epoll_pwait(poller, events, room, timeout_ms, NULL);
+    int count = epoll_pwait(poller, events, room, timeout_ms, nullptr);
     polled_ns = thread_ns();
     return count;
 }

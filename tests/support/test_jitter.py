@@ -22,6 +22,6 @@ for _ in range(10_000):
 def test_a_call_is_late_and_keeps_its_result(tmp_path):
     library = tmp_path / "jitter.so"
     source = Path(__file__).with_name("jitter.c")
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+    subprocess.run(["cc", "-std=gnu23", "-shared", "-fPIC", "-o", library, source], check=True)
     environment = {**os.environ, "LD_PRELOAD": str(library)}
     assert subprocess.check_output([sys.executable, "-c", FLUSH_UNTIL_LATE], env=environment) == b"late\n"

@@ -42,7 +42,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(mmap.PAGESIZE != 4096, reason
 @pytest.fixture
 def client(tmp_path):
     library, log, port = tmp_path / "kernel.so", tmp_path / "log", free_ports(1).start
-    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"], input=KERNEL.encode(), check=True)
+    subprocess.run(
+        ["cc", "-std=gnu23", "-shared", "-fPIC", "-xc", "-o", library, "-"], input=KERNEL.encode(), check=True
+    )
     words = [sys.executable, "-m", "node", f"--port={port}", f"--dir={tmp_path}"]
     environment = {**os.environ, "LD_PRELOAD": str(library)}
     with ServerProcess("the node", words, log, env=environment) as process:

@@ -44,7 +44,7 @@ class BadDisk:
         if fault != "full":
             library = directory.parent / "faulty_disk.so"
             source = Path(__file__).with_name("faulty_disk.c")
-            subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+            subprocess.run(["cc", "-std=gnu23", "-shared", "-fPIC", "-o", library, source], check=True)
             self.environment = {
                 "LD_PRELOAD": str(library),
                 "FAULTY_DIRECTORY": str(directory),

@@ -24,7 +24,7 @@ static int is_named(int fd, const char *part) {
 }
 
 ssize_t writev(int fd, const struct iovec *pieces, int count) {
-    static __thread int was_short;
+    static thread_local int was_short;
     int fails = has_fault(fd, "eio");
     while (has_fault(fd, "hang")) usleep(1000);
     if (count == 0 || !(fails || has_fault(fd, "short")))
