@@ -19,6 +19,7 @@ from bench.harness.cluster import grapevine_cluster
 from bench.harness.measure import resident_bytes, resting_cpu_ns
 from bench.harness.paired import OURS, alternate, ratio_of
 from client.resp import encode_command
+lazy from bench.namespace_flood import flood
 
 KEYS: Final = 300_000
 NAMESPACES: Final = 100
@@ -120,8 +121,6 @@ def main(words: Sequence[str]) -> int:
             costs(Path(directory))
         if part == "costs":
             return 0
-        from bench.namespace_flood import flood  # noqa: PLC0415
-
         return 1 if flood(Path(directory)) else 0
 
 

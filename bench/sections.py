@@ -37,6 +37,7 @@ from bench.harness.servers import Kind, Server, floor_kind, memcached_kind, newe
 from bench.neighbour_tables import neighbour_tables
 from bench.shape_rows import PUBLISHED
 from chaos.launching import ServerFailed
+lazy from bench import sentinel  # the other sections work without redis-py
 
 Figures = dict[str, object]
 SMALL_BYTES: Final = 64  # compared with the bare loop, which knows no larger ones
@@ -321,8 +322,6 @@ def outages(place: Workspace) -> Figures:
 def beside_sentinel(place: Workspace) -> Figures:
     if find_spec("redis") is None:
         raise LoadFailed("redis-py is not installed (pip install redis)")
-
-    from bench import sentinel  # noqa: PLC0415  the other sections work without redis-py
 
     return sentinel.measure(place.directory, quick=place.quick)
 

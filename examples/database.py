@@ -13,6 +13,8 @@ from contextlib import AbstractContextManager, closing, contextmanager
 from threading import BoundedSemaphore
 from typing import Any
 
+lazy import psycopg  # an optional dependency
+
 CONNECTIONS_MAX = 20  # like a pool's size: more connections do not make a database faster
 
 _connection_limit = BoundedSemaphore(CONNECTIONS_MAX)
@@ -36,8 +38,6 @@ class Database:
         if self._is_file:
             self._connection = sqlite3.connect(place, timeout=30)
         else:
-            import psycopg  # noqa: PLC0415  an optional dependency
-
             self._connection = psycopg.connect(place, autocommit=True)
 
     def execute(self, query: str, values: Sequence[Any] = ()) -> Any:

@@ -26,6 +26,9 @@ from redis.commands.search.field import TagField, VectorField
 from redis.commands.search.index_definition import IndexDefinition
 from redis.commands.search.query import Query
 from redis.exceptions import ResponseError
+lazy import onnxruntime  # the cache itself needs none of these
+lazy from huggingface_hub import hf_hub_download
+lazy from tokenizers import Tokenizer
 
 MODEL = "Xenova/all-MiniLM-L6-v2"  # sentence-transformers/all-MiniLM-L6-v2, exported to ONNX
 QUESTIONS = Path(__file__).with_name("semantic_questions.json")
@@ -100,9 +103,6 @@ def _digest(text: str) -> str:
 
 def load_model(name: str) -> Embed:
     """Loads a sentence-transformers model in ONNX form, by its name on Hugging Face or from a folder."""
-    import onnxruntime  # noqa: PLC0415 - the cache itself needs none of these
-    from huggingface_hub import hf_hub_download  # noqa: PLC0415
-    from tokenizers import Tokenizer  # noqa: PLC0415
 
     def path_of(file: str) -> str:
         return str(Path(name, file)) if Path(name).is_dir() else hf_hub_download(name, file)

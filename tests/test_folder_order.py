@@ -36,7 +36,7 @@ ORDER = (
 DISPATCHERS = {Path("deploy/cli.py")}
 OPERATIONS = ("operations", "backups", "following", "machines", "advice", "activity")
 PARSES_OR_PRINTS = re.compile(
-    r"\bargparse\b|^ *(?:from|import) rich\b|(?<![\w.])(?:print|input)\(", re.MULTILINE
+    r"\bargparse\b|^ *(?:lazy )?(?:from|import) rich\b|(?<![\w.])(?:print|input)\(", re.MULTILINE
 )
 
 

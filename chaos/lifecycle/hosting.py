@@ -18,6 +18,7 @@ from client.login import Login
 from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import ca_file
 from deploy.local.plan import proxy_port_in
+lazy from chaos.lifecycle.application.run import Application
 
 QUEUE_DATABASE: Final = DATABASES  # the first whole one
 QUEUE_TAG: Final = b"{db%d}:" % QUEUE_DATABASE
@@ -62,8 +63,6 @@ async def application(
     if harm is None or not port or not has_redis_py():
         yield
         return
-    from chaos.lifecycle.application.run import Application  # noqa: PLC0415
-
     defined = await region.call(region.nodes[0], "NAMESPACE", "LIST")
     for name, options in NAMESPACES.items():
         if name.encode() not in defined:

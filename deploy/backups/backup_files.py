@@ -31,6 +31,7 @@ from node.config.s3_url import Location, S3Url
 from node.persistence.file_keys import FileKeys
 from node.persistence.sealed_files import SealedFiles
 from node.snapshots.disk import Files
+lazy from node.config.key_file import load_keyring  # only encrypted backups need it
 
 READ_BYTES: Final = 1 << 20
 ANY_SLOTS: Final[Ranges] = ((0, SLOT_COUNT - 1),)
@@ -44,8 +45,6 @@ def keys_in(key_file: str) -> FileKeys:
     """
     if not key_file:
         return FileKeys()
-    from node.config.key_file import load_keyring  # noqa: PLC0415  only encrypted backups need it
-
     try:
         return FileKeys(load_keyring("encryption-key-file", key_file))
     except ValueError as error:

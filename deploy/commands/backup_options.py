@@ -4,6 +4,7 @@ import argparse
 from pathlib import Path
 
 from node.config.s3_url import Location, parse_location
+lazy from node.engine.structures.foreign_types import parse_types
 
 
 def location(text: str) -> Location:
@@ -36,8 +37,6 @@ def chosen_key_file(options: argparse.Namespace) -> str | None:
 
 
 def _types(text: str) -> tuple[str, ...]:
-    from node.engine.structures.foreign_types import parse_types  # noqa: PLC0415
-
     try:
         return parse_types(text)
     except ValueError as error:

@@ -1,4 +1,7 @@
-"""Parses the command line, and runs one command. Only that command's module is imported."""
+"""Parses the command line, and runs one command. Only that command's module is imported.
+
+--help and --version do without the lazy imports.
+"""
 
 import argparse
 import os
@@ -13,19 +16,20 @@ from deploy.commands.common_options import BadOptions, add_common_options
 from deploy.commands.table import COMMANDS, GROUPS
 from node.config.argument_parser import Parser
 from node.version import GRAPEVINE_VERSION
+lazy from deploy.commands.first_guesses import command_hint, option_hint, order_hint
+lazy from deploy.commands.plain_screen import FAILURES, PlainScreen
+lazy from deploy.commands.screen import Screen
+lazy from deploy.commands.suggestions import with_target
+lazy from deploy.commands.target import keep_typed_password
 
 
 class CommandParser(Parser):
     """Answers a habit from Redis with our way to write it. Only a wrong command line imports the hints."""
 
     def _explain_unknown(self, unknown: Sequence[str]) -> str:
-        from deploy.commands.first_guesses import option_hint  # noqa: PLC0415
-
         return option_hint(self._words, unknown, self._known_options()) or super()._explain_unknown(unknown)
 
     def error(self, message: str) -> NoReturn:
-        from deploy.commands.first_guesses import order_hint  # noqa: PLC0415
-
         super().error(order_hint(self.prog, self._words, self.command_names()) or message)
 
 
@@ -33,8 +37,6 @@ class MainParser(CommandParser):
     """Lists the commands by purpose."""
 
     def error(self, message: str) -> NoReturn:
-        from deploy.commands.first_guesses import command_hint  # noqa: PLC0415
-
         super().error(command_hint(self._words) or message)
 
     def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
@@ -88,23 +90,12 @@ def _run(words: Sequence[str]) -> int:
 
 def _on_screen(options: argparse.Namespace) -> int:
     """Runs the command, shows its failure as one line, and always clears the progress line afterwards."""
-    # --help and --version do without these.
-    from deploy.commands.plain_screen import FAILURES, PlainScreen  # noqa: PLC0415
-    from deploy.commands.suggestions import with_target  # noqa: PLC0415
-
-    if options.command == "up" and not os.isatty(1):
-        screen = PlainScreen()
-    else:
-        from deploy.commands.screen import Screen  # noqa: PLC0415
-
-        screen = Screen()
+    screen = PlainScreen() if options.command == "up" and not os.isatty(1) else Screen()
 
     screen.with_target = partial(with_target, options)
     screen.asks = not (options.yes or options.dry_run)
     try:
         if options.password is not None:
-            from deploy.commands.target import keep_typed_password  # noqa: PLC0415
-
             keep_typed_password(options)
         return _flushed(import_module(COMMANDS[options.command].module).run(options, screen))
     except BadOptions as error:

@@ -14,6 +14,8 @@ from rich.console import Console
 from rich.markup import escape
 from rich.measure import Measurement
 from rich.table import Table
+lazy from rich import progress  # only for a terminal: a launcher's memory counts against its container
+lazy from rich.live import Live
 
 from client.inspection.cluster_view import Row
 from client.inspection.databases import Database
@@ -72,9 +74,6 @@ class Screen(PlainScreen):
             super().progress(text, part)
 
     def _show_part(self, text: str, part: float) -> None:
-        # Only a terminal needs these modules, and a launcher's memory counts against its container.
-        from rich import progress  # noqa: PLC0415
-
         if self._bar is None:
             self.quiet()
             columns = (
@@ -150,8 +149,6 @@ class Screen(PlainScreen):
         """Yields the function that shows a board. With `live`, each replaces the last one in a terminal."""
         console = self._console
         if live and console.is_interactive:
-            from rich.live import Live  # noqa: PLC0415
-
             with Live("measuring...", console=console, auto_refresh=False, vertical_overflow="crop") as place:
                 yield lambda board: place.update(board.text(console.width, console.height - 1), refresh=True)
         else:  # unlike `say`, print ends the command when the reader of its pipe has gone

@@ -14,6 +14,7 @@ from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
 from node.config.service_parameters import LOCAL_CONFIG, LOCAL_PORT
 from node.config.tiering_parameters import check_tiering
+lazy from node.server import Node  # loads the engine
 
 INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in a container
 APP_CONFIG: Final = "app.conf"
@@ -100,8 +101,6 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
 
 def _check_as_node(shared: Config) -> None:
     """Builds a node, which opens no port and no file until it runs."""
-    from node.server import Node  # noqa: PLC0415  loads the engine
-
     if shared.user_lines and shared.text("aclfile"):
         raise PlanError("users are defined in shared.conf and in aclfile: keep them in one of them")
     lines = ["cluster-enabled yes", *shared.lines(_CHECKED_BY_NODES)]

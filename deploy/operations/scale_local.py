@@ -55,6 +55,7 @@ from gossip.shape import Shape
 from node.config.file_access import access_of, grant
 from node.slots.shape_planner import PlannedNode, some
 from node.slots.slot_balance import Move
+lazy from deploy.local.access.certificates import certify_cluster  # slow, and only for TLS
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter, Reporter
@@ -440,8 +441,6 @@ async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
     then = replace(plan, ports=tuple(ports))
     try:
         if ca_file(directory).exists() and len(then.certified_hosts) > len(plan.certified_hosts):
-            from deploy.local.access.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
-
             certify_cluster(then, plan.config())
         await reshape(directory, WantedNodes(shape.shards, shape.replicas, then.ports))
     except OSError as error:

@@ -97,6 +97,8 @@ from node.lifecycle.restore_mark import MARK_FILE
 from node.network.listeners import addresses_for_members, addresses_to_bind
 from node.slots.shape_planner import some
 from router.dump.kept_copies import prune
+lazy from deploy.local.access.certificates import certify_cluster  # slow, and only for TLS
+lazy from deploy.machines.certificates import foreign_notes
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
@@ -462,9 +464,6 @@ class _Start:
 
         self._conf.tls.save()
         if options.tls or ca_file(directory).exists():
-            from deploy.local.access.certificates import certify_cluster  # noqa: PLC0415  slow, and only for TLS
-            from deploy.machines.certificates import foreign_notes  # noqa: PLC0415
-
             certify_cluster(plan, config)
             self._note(*foreign_notes(tls_directory(directory), ()))
         if options.auth:

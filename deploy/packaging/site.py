@@ -12,6 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+lazy from sphinx.cmd.build import main as sphinx  # only `make site` has it
+
 ROOT: Final = Path(__file__).resolve().parents[2]
 INDEX: Final = ROOT / "docs" / "README.md"
 TABLE: Final = re.compile(r"^\| (to [a-z ]+) \| \|\n(.*?)\n\n", re.MULTILINE | re.DOTALL)
@@ -49,8 +51,6 @@ def inner_page(text: str) -> str:
 
 def main() -> int:
     """Builds the site. A broken link is an error."""
-    from sphinx.cmd.build import main as sphinx  # noqa: PLC0415  only `make site` has it
-
     source, site = ROOT / "build" / "documents", ROOT / "build" / "site"
     shutil.rmtree(source, ignore_errors=True)
     shutil.copytree(ROOT / "docs", source, ignore=shutil.ignore_patterns("*.json"))

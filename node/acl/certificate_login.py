@@ -7,6 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+lazy from cryptography import x509  # several MB that a node without TLS does not need
+
 from node.network.boundary import boundary
 
 if TYPE_CHECKING:
@@ -43,8 +45,6 @@ def names_in(certificate: bytes, field: str) -> list[str]:
         certificate: in DER format, verified by the handshake.
         field: `CN` for the first common name, `URI` for all URIs among the alternative names.
     """
-    from cryptography import x509  # noqa: PLC0415  several MB that a node without TLS does not need
-
     try:
         parsed = x509.load_der_x509_certificate(certificate)
         if field == "CN":

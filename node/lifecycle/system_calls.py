@@ -8,6 +8,7 @@ import ctypes
 import os
 from collections.abc import Mapping
 from typing import Final
+lazy import tempfile  # it would cost every server memory
 
 from gossip.facilities import IfSupported
 
@@ -70,8 +71,6 @@ def memfd_create(name: str) -> int:
     """The descriptor of a new file without a path, in memory if possible. Children do not inherit it."""
     with IfSupported():
         return _checked(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
-
-    import tempfile  # noqa: PLC0415 (it would cost every server memory)
 
     with tempfile.TemporaryFile(dir=_SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None) as file:
         return os.dup(file.fileno())

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import trio
+lazy from cryptography import x509  # several MB that a node without TLS does not need
 
 from client.inspection.member_health import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
 from node.config.tls_parameters import TLS_PARAMETERS, asks_members_for_tls, member_file_of
@@ -91,8 +92,6 @@ class CertificateExpiry:
         dials = any(asks_members_for_tls(config, name) for name in ("tls-replication", "tls-cluster"))
         if not (ports or dials):
             return
-        from cryptography import x509  # noqa: PLC0415  several MB that a node without TLS does not need
-
         for parameter in CERTIFICATE_FIELDS:
             if not (path := config.text(parameter)):
                 continue

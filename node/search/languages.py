@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable
 from functools import cache
 from typing import Final
+lazy from importlib import metadata  # only text needs it
 
 from node.engine.requests.reply import CommandError
 
@@ -36,8 +37,6 @@ def loaded_release() -> str:
 @cache
 def _installed_release() -> str:
     """PyStemmer's first two numbers. Its own `version` is wrong in several releases."""
-    from importlib import metadata  # noqa: PLC0415 - only text needs it
-
     try:
         release = ".".join(metadata.version("PyStemmer").split(".")[:2])
     except metadata.PackageNotFoundError:

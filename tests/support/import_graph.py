@@ -11,7 +11,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 # Cython sources count too, so `ast` cannot do this.
-IMPORT = re.compile(r"^ *(?:from ([\w.]+) c?import (\([^)]*\)|.*)|c?import ([\w.]+))", re.MULTILINE)
+IMPORT = re.compile(r"^ *(?:lazy )?(?:from ([\w.]+) c?import (\([^)]*\)|.*)|c?import ([\w.]+))", re.MULTILINE)
 SUFFIXES = (".py", ".pyx", ".pxd", ".pyi")
 
 

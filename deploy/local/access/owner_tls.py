@@ -27,6 +27,7 @@ from deploy.local.plan import PlanError
 from deploy.local.ports import PortTaken, ports_of
 from deploy.local.wanted_cluster import ANY_PORT, UpOptions
 from node.config.tls_parameters import MEMBER_FILE
+lazy from deploy.local.access.certificates import make_member_file  # slow
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -216,8 +217,6 @@ class OwnerTls:
             return
 
         if self._wanted is not None:
-            from deploy.local.access.certificates import make_member_file  # noqa: PLC0415  slow
-
             make_member_file(self._directory)
         if self._ends_tls and self._had_tls:
             ca_file(self._directory).replace(self._unused_ca)

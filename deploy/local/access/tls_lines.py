@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 from deploy.local.plan import PlanError
 from node.config.tls_parameters import MEMBER_FILE, shown_as_client
+lazy from node.engine.sockets.tls import TlsContext, TlsStream  # loads the engine
+lazy from node.network.client_ports import listener_context  # loads the engine
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -17,8 +19,6 @@ _HANDSHAKE_ROUNDS: Final = 4  # TLS 1.2 needs three
 
 def check_lines(config: Config) -> None:
     """Raises PlanError if a process could not open a tls-port with these settings."""
-    from node.network.client_ports import listener_context  # noqa: PLC0415  loads the engine
-
     if not (config.text("tls-cert-file") and config.text("tls-key-file")):
         raise PlanError("tls-port needs tls-cert-file and tls-key-file: name both, or let --tls make them")
     try:
@@ -44,9 +44,6 @@ def ca_of_server(config: Config) -> str:
 
 def _handshake_failure(config: Config, *, is_mutual: bool) -> str:
     """Why a client that trusts the owner's CA gets no connection; '' if it gets one."""
-    from node.engine.sockets.tls import TlsContext, TlsStream  # noqa: PLC0415  loads the engine
-    from node.network.client_ports import listener_context  # noqa: PLC0415
-
     certificate, key, password = shown_as_client(config) if is_mutual else ("", "", "")
     near, far = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     with near, far:

@@ -17,6 +17,7 @@ from node.acl.rules import Account, CommandCatalogue, RuleError
 from node.acl.user_lines import OF_SHARDS, lines_by_name, read_aclfile, read_users
 from node.acl.user_lists import all_users
 from node.config.config_file import split_rules
+lazy from node.commands import all_commands  # the whole engine, which few launchers need
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -104,8 +105,6 @@ def users_in(config: Config, lines: Sequence[str], where: str) -> dict[str, str]
     """What `users_at` finds at a process that has only these lines. Raises Failed for a wrong rule."""
     catalogue = CommandCatalogue((), lambda _: 0)
     if lines:
-        from node.commands import all_commands  # noqa: PLC0415  the whole engine, which few launchers need
-
         catalogue = CommandCatalogue(list(all_commands()), lambda _: 0, OF_SHARDS)
     try:
         accounts = {"default": Account.default()} | read_users(lines, where, config, catalogue)

@@ -24,7 +24,7 @@ print(*sys.modules)
 
 
 def late_imports(module):
-    """The modules that its functions import."""
+    """The modules that its functions import, and those that it imports lazily."""
     path = ROOT.joinpath(*module.split("."))
     if path.with_suffix(".pyx").exists():
         yield from re.findall(r"(?m)^ +from (\S+) import", path.with_suffix(".pyx").read_text())
@@ -32,6 +32,7 @@ def late_imports(module):
         text = path.with_suffix(".py").read_text()
         yield from re.findall(r'import_module\("(.+?)"', text)
         yield from re.findall(r"(?m)^ +(?:from|import) (\S+) .*PLC0415", text)  # ruff demands that mark
+        yield from re.findall(r"(?m)^lazy (?:from|import) (\S+)", text)
 
 
 @pytest.mark.slow
