@@ -1,6 +1,6 @@
 """Lets Spring Session store sessions, and saves them as commands for `grapevine bench compression`.
 
-It needs Java 17 and Maven, which fetches the libraries.
+It needs Java 25 and Maven 3.10, which fetches the libraries.
 """
 
 import argparse

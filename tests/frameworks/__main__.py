@@ -13,7 +13,8 @@ it finds the server by REDIS_PORT and REDIS_MODE, and ends with 0 when all that 
 On Debian, Sidekiq needs ruby and ruby-sidekiq, and Rails ruby-activesupport and ruby-redis. PHP needs
 php-cli, php-memcached, php-redis, php-nrk-predis, php-symfony-cache and php-illuminate-{cache,redis,queue}.
 The whole applications need mediawiki, php-sqlite3, php-redis, rspamd and postgresql, whose services can stay
-off. Gitea needs micromamba, the Java clients JDK 17, and StackExchange.Redis the SDK of .NET 10.
+off. Gitea, Ray and most search clients need micromamba, and StackExchange.Redis the SDK of .NET 10.
+The other clients need JDK 25 with Maven 3.10, Go 1.27, Rust 1.100 and Node.js 26.
 """
 
 from __future__ import annotations

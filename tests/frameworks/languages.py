@@ -39,19 +39,31 @@ PYTHON: Final = Language(
 NODE: Final = Language(
     "npm", (("npm", "install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"),), ("node",)
 )
-GO: Final = Language("go", (("go", "mod", "tidy"), ("go", "build", "-o", "job")), ())
+# `go mod tidy` would also download what the libraries' own tests need.
+GO: Final = Language("go", (("go", "build", "-mod=mod", "-o", "job"),), ())
 JAVA: Final = Language(
     "mvn",
     (("mvn", "-q", "-B", "clean", "package", "dependency:copy-dependencies", "-DincludeScope=runtime"),),
     ("java", "-cp", "target/classes:target/dependency/*"),
 )
 PHP_REDIS: Final = Language("php", (("php", "-r", "exit(extension_loaded('redis') ? 0 : 1);"),), ("php",))
+
+
+def older_python(folder: str) -> Language:
+    """For libraries without a build for our Python: the folder's .python-version, from conda-forge."""
+    version = (HERE / folder / ".python-version").read_text().strip()
+    create = ("micromamba", "create", "-qyp", "./python", "--override-channels", "-c", "conda-forge")
+    environment = ("python/bin/python", "-m", "venv", "--clear", "venv")
+    install = ((*create, f"python={version}"), environment, *PYTHON.install[1:])
+    return replace(PYTHON, needs="micromamba", install=install)
+
+
 LANGUAGES: Final = {
     "python": PYTHON,
     "python_old": PYTHON,
-    "python_search": PYTHON,
-    "python_llama_index": PYTHON,
-    "python_mem0": PYTHON,
+    "python_search": older_python("python_search"),
+    "python_llama_index": older_python("python_llama_index"),
+    "python_mem0": older_python("python_mem0"),
     "node": NODE,
     "node_search": NODE,
     "java": JAVA,
@@ -91,7 +103,7 @@ LANGUAGES: Final = {
         (),
     ),
     "app_synapse": replace(PYTHON, needs="pg_ctlcluster"),
-    "app_ray": PYTHON,
+    "app_ray": older_python("app_ray"),
 }
 
 

@@ -1,5 +1,5 @@
 module frameworks
 
-go 1.26
+go 1.27
 
 require github.com/redis/go-redis/v9 v9.24.1

@@ -1,5 +1,5 @@
 module life
 
-go 1.24
+go 1.27
 
-require github.com/aws/aws-sdk-go-v2/service/elasticache v1.66.0
+require github.com/aws/aws-sdk-go-v2/service/elasticache v1.68.6
