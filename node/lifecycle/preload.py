@@ -10,7 +10,7 @@ import zlib
 from functools import cache
 from importlib import import_module
 from importlib.machinery import ModuleSpec, SourceFileLoader
-from importlib.util import find_spec, spec_from_file_location
+from importlib.util import find_spec, spec_from_loader
 from pkgutil import iter_modules
 from types import CodeType
 from typing import Final, cast
@@ -49,7 +49,8 @@ class KeptModules(dict[str, _KeptModule]):
     """A finder for `sys.meta_path`."""
 
     def find_spec(self, name: str, _path: object, _target: object = None) -> ModuleSpec | None:
-        return spec_from_file_location(name, self[name].path, loader=self[name]) if name in self else None
+        # The type stubs still ask for `load_module`, which Python has removed.
+        return spec_from_loader(name, self[name]) if name in self else None  # type: ignore[arg-type]
 
 
 def _modules_of(package: str) -> list[str]:
