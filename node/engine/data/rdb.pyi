@@ -1,11 +1,11 @@
 from collections.abc import Buffer, Callable, Iterable, Mapping, Sequence
 from types import TracebackType
+from typing import Protocol
 
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb_values import SnapshotError as SnapshotError
 from node.engine.data.rdb_values import UnsupportedData as UnsupportedData
 from node.engine.data.translation import Translation
-from node.snapshots.nameless_file import NamelessFile
 
 VERSION_ANY: int
 VERSION_OLDEST: int
@@ -91,6 +91,10 @@ class Decoder:
                 Keys that were already loaded stay in the keyspace.
         """
 
+class _File(Protocol):
+    def write(self, pieces: Sequence[bytes], /) -> None: ...
+    def read(self, count_bytes: int, /) -> bytes: ...
+
 class SnapshotWriter:
     """Writes a point-in-time snapshot of a keyspace, piece by piece."""
 
@@ -110,7 +114,7 @@ class SnapshotWriter:
         packed: bool = False,
         summed: bool = True,
         databases: Iterable[int] | None = None,
-        overflow: NamelessFile | None = None,
+        overflow: _File | None = None,
     ) -> None:
         """
         Args:

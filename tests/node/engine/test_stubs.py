@@ -21,6 +21,7 @@ DEFINITION = re.compile(
 # Compiled functions carry no signature, so stubtest can only guess. The first test reads the source instead.
 NO_SIGNATURE = re.compile(
     r"\.__init__ is inconsistent, (runtime does not have parameter|stub does not have \*)"
+    r'|^[a-z_.]+ is inconsistent, stub does not have parameter "self"'  # a module's function without any
 )
 
 
