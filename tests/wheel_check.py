@@ -90,6 +90,10 @@ def main():
         home = Path(scratch)
         run(sys.executable, "-m", "venv", home)
         run(home / "bin/pip", "install", "--only-binary=:all:", wheel)
+        modules = list(home.glob("lib/*/site-packages/grapevine/**/*.so"))
+        assert modules
+        assert run(Path(sys.executable).with_name("patchelf"), "--print-rpath", *modules).split() == []
+
         main_job(home / "bin/grapevine", home / "cluster")
         drop_in_job(home / "bin/grapevine", home / "drop-in")
     print(f"grapevine: {wheel.name} works")

@@ -12,13 +12,26 @@ import tempfile
 from pathlib import Path
 
 
+def _drop_library_paths(wheel: Path, folder: Path, environment: dict[str, str]) -> None:
+    """conda-forge's Python has each module search its own folder, which on another machine may be anybody's.
+
+    auditwheel writes the files' checksums anew afterwards.
+    """
+    shutil.unpack_archive(wheel, folder, "zip")
+    subprocess.run(
+        ["patchelf", "--remove-rpath", *folder.rglob("*.so")],
+        env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=True,
+    )  # fmt: skip
+    Path(shutil.make_archive(str(folder), "zip", folder)).replace(wheel)
+
+
 def build_wheel(checkout: Path, target: Path) -> Path:
     """Writes the wheel for this Python into the directory `target`, and returns its path.
 
     Args:
         checkout: its modules are compiled for this Python.
     Raises:
-        subprocess.CalledProcessError: pip or auditwheel failed; `stdout` has its output.
+        subprocess.CalledProcessError: pip, patchelf or auditwheel failed; `stdout` has its output.
     """
     programs = f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}"  # has patchelf
     environment = {**os.environ, "GRAPEVINE_BUILD": "built", "PATH": programs}
@@ -32,7 +45,9 @@ def build_wheel(checkout: Path, target: Path) -> Path:
     with tempfile.TemporaryDirectory() as scratch:
         plain, tagged = Path(scratch, "plain"), Path(scratch, "tagged")
         run("pip", "wheel", "--no-deps", "--no-build-isolation", "-w", plain, checkout.absolute())
-        run("auditwheel", "repair", "-w", tagged, *plain.iterdir())
+        (packed,) = plain.iterdir()
+        _drop_library_paths(packed, Path(scratch, "unpacked"), environment)
+        run("auditwheel", "repair", "-w", tagged, packed)
         (wheel,) = tagged.iterdir()
         target.mkdir(parents=True, exist_ok=True)
         # `pip install dist/*.whl` must find only one.
@@ -46,7 +61,8 @@ def main() -> int:
     try:
         print(build_wheel(Path(), Path("dist")))
     except subprocess.CalledProcessError as error:
-        print(f"{error.stdout}grapevine: {error.cmd[2]} could not make the wheel", file=sys.stderr)
+        tool = error.cmd[2] if error.cmd[0] == sys.executable else error.cmd[0]
+        print(f"{error.stdout}grapevine: {tool} could not make the wheel", file=sys.stderr)
         return 1
     return 0
 
