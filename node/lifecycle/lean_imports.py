@@ -11,6 +11,7 @@ from types import FunctionType, ModuleType
 from typing import Final
 
 _IMMUTABLE_TYPE: Final = 1 << 8  # Py_TPFLAGS_IMMUTABLETYPE
+_KEPT: Final = "email._policybase"  # email.policy extends its docstrings, and fails for an empty one
 
 
 def import_leanly() -> None:
@@ -24,7 +25,7 @@ class _LeanFinder:
         name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         spec = PathFinder.find_spec(name, path, target)
-        if spec is not None and type(spec.loader) is SourceFileLoader:
+        if spec is not None and type(spec.loader) is SourceFileLoader and name != _KEPT:
             spec.loader = LeanLoader(name, spec.loader.path)
         return spec
 
