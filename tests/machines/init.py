@@ -6,7 +6,6 @@ restrictions, and its processes are root's.
 
 import os
 import re
-import select
 import signal
 import subprocess
 import sys
@@ -52,9 +51,11 @@ def supervise():
 
 
 def stop(pid):
-    with suppress(ProcessLookupError), open(os.pidfd_open(pid)) as ended:
+    """Waits until it is gone, or a zombie. conda-forge's Python has no `os.pidfd_open`."""
+    with suppress(ProcessLookupError, FileNotFoundError):
         os.kill(pid, signal.SIGTERM)
-        select.select([ended], [], [])
+        while "State:\tZ" not in Path(f"/proc/{pid}/status").read_text():
+            time.sleep(0.05)
 
 
 def systemctl(verb, *words):
