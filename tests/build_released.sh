@@ -35,4 +35,6 @@ cd "$tree"
 # shellcheck disable=SC2046  # a list of words
 env $(cat build.env) PYTHON="$python" GRAPEVINE_CONSTRAINTS="$pins" sh deploy/prepare.sh run >&2
 .venv/bin/python -c 'import Stemmer' 2>/dev/null || .venv/bin/python -m pip install --quiet --constraint "$pins" PyStemmer >&2
+# On this Python, 0.12 fails to import that module once it frees docstrings, which it would do for its first text index.
+for packages in .venv/lib/python*/site-packages; do echo "import email.policy" >"$packages/early.pth"; done
 echo "$tree/.venv/bin/grapevine"
