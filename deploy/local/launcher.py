@@ -80,11 +80,14 @@ class Launcher:
         def stop(_number: int, _frame: object) -> None:
             self.cluster.stage = next_stage(self.cluster.stage, LifeEvent.STOP)
 
+        async def run() -> None:
+            try:
+                await self.run()
+            finally:  # trio then closes the socket that a handler writes to, and Python removes the handlers
+                signal.signal(signal.SIGTERM, signal.SIG_IGN)
+
         signal.signal(signal.SIGTERM, stop)
-        try:
-            trio.run(self.run)
-        finally:
-            signal.signal(signal.SIGTERM, signal.SIG_IGN)  # Python removes its handlers before it exits
+        trio.run(run)
 
     async def run(self) -> None:
         """Runs the cluster until a stop is requested, then stops its processes in order.
