@@ -22,6 +22,8 @@ type Detour = Callable[[str, int], Awaitable[trio.SocketStream]]
 
 MEMBER_NAME: Final = "member.grapevine.invalid"  # the server name (SNI) of the members' own certificate
 CERTIFICATE_EXPIRED: Final = 10  # OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED
+# Where Debian and Fedora keep the system's CAs.
+SYSTEM_BUNDLES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
 
 _present: ssl.SSLContext | None = None
 _detour: Detour = trio.open_tcp_stream
@@ -72,10 +74,18 @@ def trusting(
             context.check_hostname = False
             context.load_verify_locations(ca_file or None, ca_dir or None)
         else:
-            context.load_default_certs()
+            _trust_system(context)
     except (OSError, ssl.SSLError) as error:
         raise ValueError(f"{named}: {failure_reason(error)}") from None
     return context
+
+
+def _trust_system(context: ssl.SSLContext) -> None:
+    """A Python that is not the system's, such as conda-forge's, knows only the CAs that it has brought."""
+    context.load_default_certs()
+    if not os.environ.keys() & {"SSL_CERT_FILE", "SSL_CERT_DIR"}:
+        for bundle in filter(os.path.exists, SYSTEM_BUNDLES):
+            context.load_verify_locations(bundle)
 
 
 class _MemberContext(ssl.SSLContext):

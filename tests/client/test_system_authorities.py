@@ -1,0 +1,20 @@
+"""Without a CA of its own, a connection trusts those of the system, whoever has built this Python."""
+
+import pytest
+
+from client import tls
+from tests.support.certificates import Authority
+
+
+@pytest.mark.parametrize("is_overridden", [False, True])
+def test_the_systems_bundle_counts_unless_the_environment_names_another(tmp_path, monkeypatch, is_overridden):
+    monkeypatch.setattr(
+        tls, "SYSTEM_BUNDLES", (str(tmp_path / "missing"), Authority(tmp_path, "company").file)
+    )
+    monkeypatch.delenv("SSL_CERT_DIR", raising=False)
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    if is_overridden:
+        monkeypatch.setenv("SSL_CERT_FILE", Authority(tmp_path, "other").file)
+
+    subjects = [each["subject"] for each in tls.trusting().get_ca_certs()]
+    assert ("'company'" in str(subjects)) != is_overridden
