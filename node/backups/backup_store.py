@@ -124,8 +124,8 @@ class BackupStore:
 
     def names(self) -> list[str]:
         """The names of the complete backups."""
-        found = [path.parent.name for path in self._directory.glob(f"*/{MANIFEST}")]
-        return sorted(name for name in found if self.is_name(name))
+        found = filter(self.is_name, self._files.names(self._directory))
+        return [name for name in found if self._files.size(self._directory / name / MANIFEST) is not None]
 
     def manifests(self) -> dict[str, str]:
         """The text of each readable manifest, by backup name."""
@@ -148,4 +148,4 @@ class BackupStore:
 
     def parts(self, name: str) -> list[str]:
         """The names of the files that this node keeps of a backup."""
-        return sorted(path.name for path in (self._directory / name).glob("*.rdb") if is_part(path.name))
+        return list(filter(is_part, self._files.names(self._directory / name)))

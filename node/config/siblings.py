@@ -47,5 +47,6 @@ class Siblings:
         return exists(self.directory / RESUMES_LOG)
 
     def count_nodes(self) -> int:
-        """At least 1. Raises OSError."""
-        return max(1, sum(1 for _ in self.directory.glob("node-*/node.log")))
+        """At least 1. Raises OSError, which a glob would hide."""
+        nodes = (each for each in self.directory.iterdir() if each.name.startswith("node-"))
+        return max(1, sum(exists(each / "node.log") for each in nodes))

@@ -12,6 +12,7 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import find_spec, spec_from_loader
 from pkgutil import iter_modules
+from traceback import format_exception
 from types import CodeType
 from typing import Final, cast
 
@@ -60,6 +61,7 @@ def _modules_of(package: str) -> list[str]:
 @cache  # a forked child must not read the files again
 def preload() -> KeptModules:
     """Imports the compiled modules. Returns the others, which an import finds without their files."""
+    format_exception(OSError())  # it imports at its first call, which may come without a free descriptor
     for package in _PACKAGES:
         for name in _modules_of(package):
             import_module(name)
