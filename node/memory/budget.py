@@ -198,6 +198,11 @@ class Budget:
         if has_maxmemory and guest_room_bytes:
             self.slack_bytes = min(self.share_bytes // 2, SLACK_BYTES_MAX)
 
+    @property
+    def hosted_bytes(self) -> int:
+        """What guests use of their room. They can seem larger, because a node that starts looks like one."""
+        return min(self.guest_bytes, self.guest_room_bytes)
+
     def free_bytes(self, usage: Usage) -> int:
         """Free memory below the mark; negative when memory must be freed."""
         if self._has_maxmemory:
@@ -205,7 +210,7 @@ class Budget:
         else:
             promised = max(0, self.share_bytes - usage.clients)
             promised += max(0, self.share_bytes - usage.replication - usage.snapshots)
-        promised += self._kept_for_guests_bytes - min(self.guest_bytes, self.guest_room_bytes)
+        promised += self._kept_for_guests_bytes - self.hosted_bytes
         return self._mark_bytes - usage.total - promised
 
     def _left_for_siblings_bytes(self, usage: Usage) -> int:
@@ -344,10 +349,16 @@ class Budget:
         """The limit of all of Lua."""
         return max(self.share_bytes // 2, usage.scripts + max(0, self._mark_bytes - usage.total))
 
-    def script_heap_room_bytes(self, usage: Usage, stored_bytes: int) -> int:
-        """Like `heap_room_bytes`, for a script that has added so much."""
-        room = self.heap_room_bytes(usage)
-        return min(room, self._copy_room_bytes(usage)) if stored_bytes > NEAR_BYTES else room
+    def script_heap_room_bytes(self, usage: Usage, stored_bytes: int, held_bytes: int) -> int:
+        """Like `heap_room_bytes`, for a script that has added so much.
+
+        Args:
+            held_bytes: the total without the replicas' future copies. They need their room only when the
+                script has ended and its buffers are free.
+        """
+        if stored_bytes <= NEAR_BYTES or not self.local_replica_count:
+            return self.heap_room_bytes(usage)
+        return min(self._brink_bytes - held_bytes, self._copy_room_bytes(usage))
 
     def _copy_room_bytes(self, usage: Usage) -> int:
         """How much data may be added, so that a local replica can still load it all."""

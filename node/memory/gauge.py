@@ -93,12 +93,14 @@ class Gauge:
             return usage
 
         if replication.is_replica:  # it learns the same, in case it is promoted
-            self.copies.note(usage, budget.guest_bytes, count, are_whole=replication.in_sync)
+            self.copies.note(usage, budget.hosted_bytes, count, are_whole=replication.in_sync)
             return usage
 
-        online_count = sum(each.stage is SyncStage.ONLINE for each in replication.feeder.source.attached())
-        self.copies.note(usage, budget.guest_bytes, count, are_whole=online_count >= count)
-        return self.copies.with_their_room(usage, budget.guest_bytes)
+        members = (each for each in replication.feeder.source.attached() if each.member_id)
+        online_count = sum(each.stage is SyncStage.ONLINE for each in members)
+        self.copies.note(usage, budget.hosted_bytes, count, are_whole=online_count >= count)
+        # The estimate may be a little too high, and a full cache must not evict for that.
+        return self.copies.with_their_room(usage, budget.hosted_bytes - budget.share_bytes // 4)
 
     @property
     def cgroup_limit(self) -> CgroupLimit | None:

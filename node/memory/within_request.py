@@ -48,8 +48,10 @@ class Reviewer:
         if budget.crowds_script(usage):  # their old values are then waste, which `tidy_in_steps` frees
             self._relief.abandon_snapshots("a script needs the memory", usage)
 
+        held_bytes = self._gauge.total_bytes() + given_bytes
+        room_bytes = budget.script_heap_room_bytes(usage, stored_bytes, held_bytes)
         evictor, effects = self._engine.evictor, self._engine.effects
-        evictor.set_ceiling(evictor.ceiling_bytes, budget.script_heap_room_bytes(usage, stored_bytes))
+        evictor.set_ceiling(evictor.ceiling_bytes, room_bytes)
         self.limit_scripts(budget.script_bytes(usage))
         if effects.log_lag_bytes:  # the log takes nothing before the script ends, and a gap could lose writes
             self._log_room_bytes = effects.log_lag_bytes + given_bytes + budget.share_bytes
@@ -120,7 +122,7 @@ class Reviewer:
         usage = self._gauge.measure()
         if budget.local_replica_count and not self._gauge.copies.are_whole:
             return budget.after_script(
-                self._gauge.copies.with_their_room(usage, budget.guest_bytes), 0, given_bytes
+                self._gauge.copies.with_their_room(usage, budget.hosted_bytes), 0, given_bytes
             )
 
         # Replicas also free what the script has deleted.

@@ -27,6 +27,7 @@ FILL_MB = 100
 ROUNDS = 3
 REPEATING_S = 10  # a job is repeated while the event lasts, but no longer than this
 KEPT_MB_MAX = 50  # after a mass delete, above the empty server
+WORKER_BYTES = 5000  # stay with Python's allocator after a crowd has left, for the next one
 
 
 class Killed(AssertionError):
@@ -116,7 +117,7 @@ class Run:
         self.case, self.server, self.client = case, server, client
         self.data = draw_data(case.shape, case.fill_mb, random.Random(case.seed))
         self.versions, self.refusals = count(1), Counter()
-        self.empty_mb = self.used_mb()
+        self.empty_mb, self.crowd_size = self.used_mb(), 0
 
     def used_mb(self):
         return CgroupLimit(CONTAINER_MB * MB, self.server.group).used_bytes() // MB
@@ -173,7 +174,7 @@ class Run:
         self.server.check_replica()
         if self._is_empty():
             wait_until(
-                lambda: self.used_mb() <= self.empty_mb + KEPT_MB_MAX,
+                lambda: self.used_mb() <= self.empty_mb + KEPT_MB_MAX + self.crowd_size * WORKER_BYTES // MB,
                 "memory returns after a mass delete",
                 within_s=45,
                 describe=lambda: f"{self.empty_mb} MB at the start, and now {self.server.memory_mb()}",

@@ -176,6 +176,7 @@ def _unread(run, count, data, sockets=None):
 @contextmanager
 def blocked(run):
     count = run.chance.choice((2000, 5000, 9900))
+    run.crowd_size = max(run.crowd_size, count)
     with _unread(run, count, b"BRPOP jobs 0\r\n", sockets := []) as answered:
         wait_until(
             lambda: run.client.info("clients")["blocked_clients"] + answered() >= count,

@@ -72,8 +72,9 @@ def test_a_write_leaves_room_for_its_copies_in_the_same_container():
 
     budget.local_replica_count = 1
     assert budget.heap_room_bytes(usage) == whole_bytes // 2
-    assert budget.script_heap_room_bytes(Usage(keys=LIMIT - SHARE), 0) > 0
-    assert budget.script_heap_room_bytes(Usage(keys=LIMIT - SHARE * 3 // 2), 2 * MB) == 0
+    assert budget.script_heap_room_bytes(Usage(keys=LIMIT - SHARE), 0, 0) > 0
+    assert budget.script_heap_room_bytes(Usage(keys=LIMIT - SHARE * 3 // 2), 2 * MB, 0) == 0
+    assert budget.script_heap_room_bytes(Usage(keys=MB), 2 * MB, LIMIT - SHARE // 4) == 0
     assert budget.after_script(usage, 10 * MB, 4 * MB).outside == 14 * MB
 
 

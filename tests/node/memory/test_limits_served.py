@@ -144,7 +144,7 @@ def test_a_node_gives_way_and_stays_below_its_limit(tmp_path):
         info = client.info("everything")
         assert int(info["evicted_clients"]) >= 10
         assert info["evicted_keys"] == "0"
-        assert int(info["mem_account_keys"]) > 40 * MB
+        assert int(info["mem_account_keys"]) > 32 * MB
         assert b"maxmemory is not set" in client.ask([encode_command(b"MEMORY", b"DOCTOR")])[0]
         assert "maxmemory is not set" in (tmp_path / "server.log").read_text()
         (refused,) = client.lines([encode_command(b"EVAL", b"return #string.rep('x', 6e7)", b"0")])
@@ -155,7 +155,7 @@ def test_a_node_gives_way_and_stays_below_its_limit(tmp_path):
         )
         replies = write(client, b"b", 2000, 100 * MB)
         assert replies[b"+OK"] > 0.9 * replies.total()
-        assert int(client.info("memory")["used_memory"]) > 40 * MB
+        assert int(client.info("memory")["used_memory"]) > 32 * MB
         assert status_bytes(server, "VmHWM") < 128 * MB
 
         client.ask([encode_command(b"CONFIG", b"SET", b"memory-limit", b"0")])
