@@ -96,9 +96,13 @@ class Gauge:
             self.copies.note(usage, budget.hosted_bytes, count, are_whole=replication.in_sync)
             return usage
 
-        members = (each for each in replication.feeder.source.attached() if each.member_id)
-        online_count = sum(each.stage is SyncStage.ONLINE for each in members)
-        self.copies.note(usage, budget.hosted_bytes, count, are_whole=online_count >= count)
+        attached = replication.feeder.source.attached()
+        online = [each for each in attached if each.member_id and each.stage is SyncStage.ONLINE]
+        lag_bytes = max((replication.offset - each.ack_offset for each in online), default=0)
+        self.copies.note(
+            usage, budget.hosted_bytes, count, are_whole=len(online) >= count, lag_bytes=lag_bytes
+        )
+
         # The estimate may be a little too high, and a full cache must not evict for that.
         return self.copies.with_their_room(usage, budget.hosted_bytes - budget.share_bytes // 4)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from node.memory.budget import Usage
+from node.memory.budget import NEAR_BYTES, Usage
 
 RISE_BYTES: Final = 128 << 10  # for each measurement, so that a passing buffer of a neighbour hardly counts
 
@@ -22,17 +22,29 @@ class LocalCopies:
     are_whole: bool = True
     _rest_bytes: int | None = None  # of `Usage.outside` without copies and guests, while all were whole
 
-    def note(self, usage: Usage, guest_bytes: int, count: int, *, are_whole: bool) -> None:
-        """Call it with each measurement. `count` includes the copies that are away."""
+    def note(
+        self, usage: Usage, guest_bytes: int, count: int, *, are_whole: bool, lag_bytes: int = 0
+    ) -> None:
+        """Call it with each measurement.
+
+        Args:
+            count: it includes the copies that are away.
+            lag_bytes: what a copy may lack yet. The rest can then only be judged from above.
+        """
         if count != self.count:
             self._rest_bytes = None
         self.count, self.are_whole = count, are_whole or not count
 
         if self.are_whole and self.count:
-            rest_bytes = usage.outside - guest_bytes - self.count * usage.data
+            rest_bytes = usage.outside - guest_bytes - self.count * max(0, usage.data - lag_bytes)
             if self._rest_bytes is not None:
-                rest_bytes = min(rest_bytes, self._rest_bytes + RISE_BYTES)
+                rest_bytes = min(rest_bytes, self._rest_bytes + (RISE_BYTES if lag_bytes < NEAR_BYTES else 0))
             self._rest_bytes = rest_bytes
+
+    @property
+    def is_room_kept(self) -> bool:
+        """Whether a copy is missing whose room is known."""
+        return not self.are_whole and self._rest_bytes is not None
 
     def with_their_room(self, usage: Usage, guest_bytes: int) -> Usage:
         """The usage once all copies are whole."""

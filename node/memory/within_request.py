@@ -120,7 +120,7 @@ class Reviewer:
 
     def _measure_in_script(self, budget: Budget, stored_bytes: int, given_bytes: int) -> Usage:
         usage = self._gauge.measure()
-        if budget.local_replica_count and not self._gauge.copies.are_whole:
+        if budget.local_replica_count and self._gauge.copies.is_room_kept:
             return budget.after_script(
                 self._gauge.copies.with_their_room(usage, budget.hosted_bytes), 0, given_bytes
             )

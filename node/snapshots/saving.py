@@ -20,7 +20,7 @@ from node.snapshots.paced_snapshot import PacedSnapshot
 PIECES_BYTES: Final = 128 << 10
 # The writes of one hand-off to the other thread. A hand-off costs as much processor time as encoding one
 # write, and on a busy machine both threads then wait for a processor.
-WRITES_AT_ONCE: Final = 16
+WRITES_AT_ONCE: Final = 8
 FINISH_PAUSE_MS: Final = 1
 HURRY_FILL: Final = 1 / 32  # of the buffer's limit; steps get all of the time from half of this on
 

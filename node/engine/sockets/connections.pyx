@@ -258,6 +258,8 @@ cdef class Connections:
         buf_free(&session.inbuf)
         session.in_at = 0
         session.drop_arguments()
+        if session.applied is not None and not session.applied.from_file:  # the stream resumes before its MULTI
+            session.applied.transaction = None
         buf_free(&session.out)
         session.out_sent = 0
         session.drop_pins()

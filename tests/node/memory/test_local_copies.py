@@ -29,3 +29,11 @@ def test_a_neighbours_passing_buffer_takes_no_room_after_it_has_gone():
         copies.note(Usage(keys=100, outside=100 + buffer_bytes), 0, 1, are_whole=True)
     copies.note(Usage(keys=100), 0, 1, are_whole=False)
     assert copies.with_their_room(Usage(keys=100), 0).outside < 1 << 20
+
+
+def test_a_replica_that_lagged_gets_the_room_of_all_the_data():
+    copies = LocalCopies()
+    copies.note(Usage(outside=50), 0, 1, are_whole=True)
+    copies.note(Usage(keys=100, outside=50 + 60), 0, 1, are_whole=True, lag_bytes=40)
+    copies.note(Usage(keys=100), 0, 1, are_whole=False)
+    assert copies.with_their_room(Usage(keys=100), 0).outside == 50 + 100
