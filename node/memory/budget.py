@@ -41,7 +41,7 @@ SHARE_BYTES_MAX: Final = 256 << 20
 NEAR_BYTES: Final = 1 << 20  # with less free memory than this, returning pages and compacting pay off
 TOLERATED_WASTE_PARTS: Final = 128  # of the data; less new waste is not worth a compaction
 LEFT_FREE_PARTS_MAX: Final = 6  # a node leaves 1 / PARTS of its data free for each node of its container
-SLACK_BYTES_MAX: Final = 12 << 20  # the first SAVE makes a node and its router up to 10 MB larger
+SLACK_BYTES_MAX: Final = 16 << 20  # a first save or a restart makes the members up to 15 MB larger
 SLACK_PARTS: Final = 4  # of its data at most, or a small shard could not make a large one give way
 REGAINED_PARTS: Final = 4  # of what a cache evicts anyway, while its keys lie in the slack
 CONNECTION_BYTES: Final = 16 << 10  # a client that blocks: three sockets, at the router and at its node
@@ -196,7 +196,7 @@ class Budget:
         # A command also makes the members grow. New keys leave room for that, and no key is evicted for it.
         self.slack_bytes = 0
         if has_maxmemory and guest_room_bytes:
-            self.slack_bytes = min(self.share_bytes // 2, SLACK_BYTES_MAX)
+            self.slack_bytes = min(self.share_bytes * 3 // 4, SLACK_BYTES_MAX)
 
     @property
     def hosted_bytes(self) -> int:

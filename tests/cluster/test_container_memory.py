@@ -47,7 +47,7 @@ def test_the_processes_of_an_empty_drop_in_share_their_code(tmp_path):
 @pytest.mark.skipif(own_cgroup() is None, reason="needs a memory cgroup that it may write to")
 def test_the_smallest_drop_in_keeps_its_data_through_a_crash_and_a_restart(tmp_path):
     figures = small_drop_in.routine(own_cgroup(), tmp_path, 192 * MB)
-    assert figures["data, MB"] >= 14  # 6 less if each member loads the cipher of the bus by itself
+    assert figures["data, MB"] >= 12  # 6 less if each member loads the cipher of the bus by itself
     assert figures["keys"] == figures["keys after a crash"] == figures["keys after a restart"]
     assert figures["killed by the kernel"] == 0
 

@@ -10,6 +10,7 @@ import redis
 from bench.harness.cgroups import entering, kill_count
 from tests.cluster.two_versions import NEW, OLD, DropIn, needs_release, output_of
 from tests.support.container import real_container
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, needs_release]
 
@@ -37,6 +38,13 @@ class Contained(DropIn):
                 info = self.ask("INFO", self.nodes[0])
                 if info["evicted_keys"] or info["used_memory"] > share * info["memory_limit_for_data"]:
                     break
+            client.config_set("script-memory-limit", "255mb")  # the nodes judge their room now
+
+        def has_made_room():
+            info = self.ask("INFO", self.nodes[0])
+            return info["used_memory"] <= info["memory_limit_for_data"]
+
+        wait_until(has_made_room, "the writes' evictions have ended")
         self.keys = self.ask("DBSIZE")
 
     def check_unharmed(self, version):
