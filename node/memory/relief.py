@@ -30,7 +30,10 @@ class Relief:
         self._next_warning_ms: dict[str, int] = {}
 
     def abandon_snapshots(self, reason: str, usage: Usage) -> None:
-        for snapshot in open_snapshots(self._engine):
+        """Only the large ones, if there are any. Values that stay in the heap belong to all of them."""
+        snapshots = open_snapshots(self._engine)
+        large = [each for each in snapshots if each.waiting_bytes > usage.snapshots // 4]
+        for snapshot in large or snapshots:
             self.warn("snapshots", f"{reason}: abandoning snapshots that hold {usage.snapshots} bytes")
             snapshot.abandon(f"{reason}, and too much was written during the snapshot")
 
