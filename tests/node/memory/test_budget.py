@@ -167,8 +167,9 @@ def test_the_nodes_of_a_container_lend_unused_memory_and_get_it_back(limit_bytes
     assert min(sizes) > max(sizes) / 2
 
 
-@pytest.mark.parametrize("node_count", [1, 2, 4])
-def test_a_full_local_cache_keeps_its_keys_while_its_members_grow_a_little(node_count):
+@pytest.mark.parametrize(("node_count", "slack_mb"), [(1, 16), (2, 16), (4, 11)])
+def test_a_full_local_cache_keeps_its_keys_while_its_members_grow_a_little(node_count, slack_mb):
+    """Four nodes have so little data each that a quarter of it limits the slack."""
     budget = Budget(400 << 20, has_maxmemory=True, node_count=node_count, guest_room_bytes=48 << 20)
 
     def ceiling_bytes(keys_bytes, growth_mb=0):
@@ -178,8 +179,8 @@ def test_a_full_local_cache_keeps_its_keys_while_its_members_grow_a_little(node_
     keys_bytes = 0
     while ceiling_bytes(keys_bytes) >= keys_bytes + (64 << 10):
         keys_bytes += 64 << 10
-    assert ceiling_bytes(keys_bytes, growth_mb=10) >= keys_bytes
-    assert ceiling_bytes(keys_bytes, growth_mb=14) < keys_bytes
+    assert ceiling_bytes(keys_bytes, growth_mb=slack_mb - 1) >= keys_bytes
+    assert ceiling_bytes(keys_bytes, growth_mb=slack_mb + 1) < keys_bytes
 
 
 def test_only_a_large_buffer_is_given_up_and_only_at_the_brink():
