@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from node.memory.budget import NEAR_BYTES, Usage
+from node.memory.budget import Usage
 
 RISE_BYTES: Final = 128 << 10  # for each measurement, so that a passing buffer of a neighbour hardly counts
 
@@ -29,17 +29,19 @@ class LocalCopies:
 
         Args:
             count: it includes the copies that are away.
-            lag_bytes: what a copy may lack yet. The rest can then only be judged from above.
+            lag_bytes: of the stream that a copy may lack yet. The rest is then only known within a range.
         """
         if count != self.count:
             self._rest_bytes = None
         self.count, self.are_whole = count, are_whole or not count
 
         if self.are_whole and self.count:
-            rest_bytes = usage.outside - guest_bytes - self.count * max(0, usage.data - lag_bytes)
-            if self._rest_bytes is not None:
-                rest_bytes = min(rest_bytes, self._rest_bytes + (RISE_BYTES if lag_bytes < NEAR_BYTES else 0))
-            self._rest_bytes = rest_bytes
+            least_bytes = usage.outside - guest_bytes - self.count * usage.data
+            rest_bytes = least_bytes + self.count * min(usage.data, lag_bytes)
+            if (known_bytes := self._rest_bytes) is not None:
+                risen_bytes = min(least_bytes, known_bytes + RISE_BYTES)
+                rest_bytes = min(rest_bytes, max(known_bytes, risen_bytes))
+            self._rest_bytes = max(0, rest_bytes)  # a short command can make a large value
 
     @property
     def is_room_kept(self) -> bool:

@@ -37,3 +37,14 @@ def test_a_replica_that_lagged_gets_the_room_of_all_the_data():
     copies.note(Usage(keys=100, outside=50 + 60), 0, 1, are_whole=True, lag_bytes=40)
     copies.note(Usage(keys=100), 0, 1, are_whole=False)
     assert copies.with_their_room(Usage(keys=100), 0).outside == 50 + 100
+
+
+def test_the_room_is_learnt_again_under_steady_writes():
+    copies, megabyte = LocalCopies(), 1 << 20
+    data = Usage(keys=150 * megabyte)
+    for outside_mb in [60 + 150, 60 + 50] + [70 + 150] * 600:
+        copies.note(
+            data._replace(outside=outside_mb * megabyte), 0, 1, are_whole=True, lag_bytes=2 * megabyte
+        )
+    copies.note(data, 0, 1, are_whole=False)
+    assert copies.with_their_room(data, 0).outside == (70 + 150) * megabyte
