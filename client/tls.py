@@ -74,18 +74,19 @@ def trusting(
             context.check_hostname = False
             context.load_verify_locations(ca_file or None, ca_dir or None)
         else:
-            _trust_system(context)
+            context.load_default_certs()
+            for named in _system_bundles():
+                context.load_verify_locations(named)
     except (OSError, ssl.SSLError) as error:
         raise ValueError(f"{named}: {failure_reason(error)}") from None
     return context
 
 
-def _trust_system(context: ssl.SSLContext) -> None:
+def _system_bundles() -> list[str]:
     """A Python that is not the system's, such as conda-forge's, knows only the CAs that it has brought."""
-    context.load_default_certs()
-    if not os.environ.keys() & {"SSL_CERT_FILE", "SSL_CERT_DIR"}:
-        for bundle in filter(os.path.exists, SYSTEM_BUNDLES):
-            context.load_verify_locations(bundle)
+    if os.environ.keys() & {"SSL_CERT_FILE", "SSL_CERT_DIR"}:
+        return []
+    return [each for each in SYSTEM_BUNDLES if os.access(each, os.R_OK) and os.path.getsize(each)]
 
 
 class _MemberContext(ssl.SSLContext):

@@ -18,3 +18,19 @@ def test_the_systems_bundle_counts_unless_the_environment_names_another(tmp_path
 
     subjects = [each["subject"] for each in tls.trusting().get_ca_certs()]
     assert ("'company'" in str(subjects)) != is_overridden
+
+
+def test_an_empty_bundle_adds_nothing_and_a_damaged_one_is_named(tmp_path, monkeypatch):
+    bundle = tmp_path / "bundle.crt"
+    monkeypatch.delenv("SSL_CERT_DIR", raising=False)
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    monkeypatch.setattr(tls, "SYSTEM_BUNDLES", ())
+    own = tls.trusting().get_ca_certs()
+    monkeypatch.setattr(tls, "SYSTEM_BUNDLES", (str(bundle),))
+
+    bundle.touch()
+    assert tls.trusting().get_ca_certs() == own
+
+    bundle.write_text("no certificate")
+    with pytest.raises(ValueError, match=r"bundle\.crt"):
+        tls.trusting()
