@@ -125,7 +125,7 @@ class BackupStore:
     def names(self) -> list[str]:
         """The names of the complete backups."""
         found = filter(self.is_name, self._files.names(self._directory))
-        return [name for name in found if self._files.size(self._directory / name / MANIFEST) is not None]
+        return [name for name in found if MANIFEST in self._files.names(self._directory / name)]
 
     def manifests(self) -> dict[str, str]:
         """The text of each readable manifest, by backup name."""

@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+from pathlib import Path
 
 import pytest
 
@@ -53,6 +54,23 @@ def test_a_failed_attempt_is_no_backup_and_does_not_block_the_next(store):
     assert list(store.begin("daily").parent.iterdir()) == []
     make(store, "daily")
     assert (store.manifests()["daily"], store.part("daily").read_bytes()) == (MANIFEST, SNAPSHOT)
+
+
+def test_a_backup_that_the_node_may_not_read_hides_no_other(store, tmp_path, monkeypatch):
+    for name in ("closed", "open"):
+        make(store, name)
+    for path in (tmp_path, tmp_path / "backups", tmp_path / "backups/open"):
+        path.chmod(0o755)
+    monkeypatch.chdir(tmp_path)
+    Path("backups/closed").chmod(0)
+
+    user = os.geteuid()
+    os.seteuid(user or 65534)  # root reads everything
+    try:
+        assert BackupStore(Path("backups"), Files()).names() == ["open"]
+    finally:
+        os.seteuid(user)
+        Path("backups/closed").chmod(0o700)
 
 
 def test_only_drop_deletes_a_backup_and_only_the_named_one(store, tmp_path):
