@@ -77,7 +77,7 @@ def test_a_script_that_overwrites_most_keys_leaves_no_gap_in_the_log(drop_in):
     drop_in.up += " --set appendonly=yes --set appendfsync=always --set auto-aof-rewrite-percentage=0"
     overwriting = "for n = 0, 7999 do redis.call('SET', ':' .. n, ARGV[1]) end"
     with surviving(drop_in, 512), redis.Redis(port=drop_in.node_ports[0]) as node:
-        fill_up(drop_in, 10_000, count_max=10_000)
+        fill_up(drop_in, 10_000, count_max=12_000)
         rewrites = node.info("persistence")["aof_rewrites"]
 
         drop_in.client.eval(overwriting, 0, bytes(10_000))
