@@ -23,14 +23,16 @@ class Scene:
         stream = await trio.open_tcp_stream("127.0.0.1", self.primary.port)
         return await self._stack.enter_async_context(stream)
 
-    def waiting(self):
-        return sum(each.stalled or each.blocked for each in self.node.pump.sessions.values())
+    def holds(self, stream):
+        address = "{}:{}".format(*stream.socket.getsockname())
+        sessions = self.node.pump.sessions.values()
+        return any(each.stalled or each.blocked for each in sessions if each.address == address)
 
     async def held(self, line, stream=None):
         """Sends a request, and returns its stream once the node holds it."""
-        stream, before = stream or await self.connect(), self.waiting()
+        stream = stream or await self.connect()
         await Client(stream).send(*line.encode().split())
-        await until(lambda: self.waiting() == before + 1)
+        await until(lambda: self.holds(stream))
         return stream
 
     async def lapse(self, pipeline=b""):
@@ -69,9 +71,10 @@ async def test_a_new_lease_releases_every_kind_of_client(tmp_path):
 
         expected = {await scene.held(line): reply for line, reply in (READS | WRITES).items()}
         expected |= {await scene.held("EXEC", reader): [b"v"], await scene.held("LPUSH jobs j"): 1}
-        memcached, before = Client(await scene.connect()), scene.waiting()
+        relayed = await scene.connect()
+        memcached = Client(relayed)
         await memcached.send(b"MEMCACHED", b"get k\r\n", b"k")  # as a router passes it on
-        await until(lambda: scene.waiting() > before)
+        await until(lambda: scene.holds(relayed))
         scene.node.pump.tick()
         assert await scene.primary.call("PING") == b"PONG"
         assert fields(await scene.primary.call("INFO", "cluster"))["grapevine_has_lease"] == "0"
@@ -90,6 +93,7 @@ async def test_held_writes_run_in_their_order_even_if_their_clients_have_closed(
         for number, stream in enumerate(reversed(streams)):
             await scene.held(f"APPEND k {number}", stream)
             await stream.aclose()
+            scene.node.pump.resume_stalled()  # as a tick may, after the end of an earlier pause
         reader = await scene.held("GET k")
         scene.primary.cluster.service.lease_wanted = True
         assert await Client(reader).reply() == b"v01234"
