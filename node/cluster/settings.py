@@ -37,7 +37,7 @@ from node.config.cluster_parameters import compared_values, shared_parameter, sh
 from node.config.config import SetError
 from node.databases import SETTING, MemberDatabases, layout_of
 from node.kinds.change import KindChange, Step, change_in
-from node.network.inquiry import OLDER, POLL_S, ask_members
+from node.network.inquiry import OLDER, POLL_S, Answer, KeptConnections, ask_members
 
 if TYPE_CHECKING:
     from client.login import Login
@@ -96,6 +96,7 @@ class ClusterSettings:
         self.pending_for: Callable[[KindChange | None], str] = lambda _change: ""
         self.applied = AppliedSettings(config)
         self._numbers = ShardNumbers()
+        self._connections = KeptConnections()
         self._runs = False
         self._changing = trio.Lock()  # our own proposals would compete with each other
 
@@ -117,6 +118,7 @@ class ClusterSettings:
         task_status.started()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_shard_numbers)
+            nursery.start_soon(self._connections.run)
             watched = watched_kind = None
             while True:
                 version = self._service.topology.version
@@ -197,9 +199,11 @@ class ClusterSettings:
         fields.append(("grapevine_parameters", self._config.rendered(compared_values)))
         return fields
 
-    async def set(self, pairs: Sequence[tuple[str, str]]) -> Outcome:
+    async def set(self, pairs: Sequence[tuple[str, str]], *, checked: Settings | None = None) -> Outcome:
         """Sets parameters for all members, and returns when those that answer have applied them.
 
+        Args:
+            checked: the result of `check_pairs` for these pairs, if no other parameter has changed since.
         Raises:
             SetError: an Objection, or see `shared_values`. Nothing has changed.
             ChangeRefused, NoMajority: see Service.propose.
@@ -209,7 +213,14 @@ class ClusterSettings:
             if len(values) > 1:
                 raise SetError(SETTING, "set it with a command of its own")
             return await self._change_databases(values[SETTING])
-        return await self._ask_and_change(lambda present: shared_values(pairs, present.values()))
+        return await self._ask_and_change(lambda present: shared_values(pairs, present.values()), checked)
+
+    async def check_pairs(self, pairs: Sequence[tuple[str, str]]) -> Settings:
+        """The first half of `set`. Returns the settings that they were checked against. Raises SetError."""
+        self.apply()
+        basis = self.applied.decided
+        await self.check(shared_values(pairs, basis.values()), basis.revision)
+        return basis
 
     async def reset(self, names: Sequence[str]) -> Outcome:
         """Gives these parameters the values of each member's own configuration. Raises as `set`."""
@@ -293,8 +304,7 @@ class ClusterSettings:
     async def pending(self, *, only_primaries: bool = False) -> list[str]:
         """Why members are not ready for the next step of the change. Of dead ones, only primaries count."""
         service = self._service
-        with acting_as(self._login()):
-            answers = await ask_members(service, ["PENDING"], self.applied.decided.revision, CONFIRM_MS)
+        answers = await self._ask(["PENDING"], self.applied.decided.revision)
         topology = service.topology
         reasons = []
         primaries = {topology.shards[shard].primary for *_, shard in topology.ranges()}
@@ -325,15 +335,20 @@ class ClusterSettings:
             self.applied.check(values)
         except SetError as error:
             objections.append(Objection(error.parameter, service.topology.members[service.id], error.reason))
-        with acting_as(self._login()):
-            answers = await ask_members(service, check_words(values), revision, CONFIRM_MS)
-        for member, answer in answers:
+        for member, answer in await self._ask(check_words(values), revision):
             if not isinstance(answer, str):
                 objections += (Objection(name, member, why) for name, why in answer.items())
         if objections:
             raise min(objections, key=lambda each: service.topology.shard_led_by(each.member.id) is None)
 
-    async def _ask_and_change(self, values_for: Callable[[Settings], Mapping[str, str | None]]) -> Outcome:
+    async def _ask(self, words: Sequence[str], revision: int) -> list[tuple[MemberView, Answer]]:
+        kept = self._connections if self._runs else None
+        with acting_as(self._login()):
+            return await ask_members(self._service, words, revision, CONFIRM_MS, kept)
+
+    async def _ask_and_change(
+        self, values_for: Callable[[Settings], Mapping[str, str | None]], checked: Settings | None = None
+    ) -> Outcome:
         self._check_running()
         self.apply()
         basis = self.applied.decided
@@ -344,7 +359,9 @@ class ClusterSettings:
             return values
 
         for _ in range(ROUNDS_MAX):
-            await self.check(values := values_for(basis), basis.revision)
+            values = values_for(basis)
+            if basis is not checked:
+                await self.check(values, basis.revision)
             try:
                 return await self._change(if_unchanged)
             except _Overtaken as overtaken:
@@ -392,8 +409,7 @@ class ClusterSettings:
         self.apply()
         members = [each for each in service.topology.members.values() if each.status != "left"]
         service.notify(SETTINGS_REGISTER, [each.id for each in members if each.id != service.id])
-        with acting_as(self._login()):
-            answers = await ask_members(service, ["APPLIED"], revision, CONFIRM_MS)
+        answers = await self._ask(["APPLIED"], revision)
         for member, refused in [*answers, (service.topology.members[service.id], self.applied.refused)]:
             address = f"{member.host}:{member.port}"
             if isinstance(refused, str):

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.call import connect
-from client.connection import NoAnswer
+from client.connection import Connection, NoAnswer
+from client.login import present_login
 from client.phrases import Phrase
 from client.resp import ErrorReply
 from client.settings import as_dict
+from node.network.connection_pool import ConnectionPool
 from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
@@ -20,6 +23,8 @@ if TYPE_CHECKING:
     from gossip.topology import MemberView
 
 POLL_S: Final = 0.02
+FIRST_POLL_S: Final = 0.000_1  # the decision was sent just before the question, and is about to be applied
+KEPT_S: Final = 5.0
 ASKED_AT_ONCE: Final = 64
 OLDER: Final = "older"
 SILENT: Final = "silent"
@@ -30,8 +35,32 @@ type Answer = Mapping[str, str] | str
 log = logging.getLogger("grapevine.cluster")
 
 
+class KeptConnections:
+    """The connections to nodes, from one question to the next. Tools send their changes in a row."""
+
+    def __init__(self) -> None:
+        self.pool = ConnectionPool[Connection]()
+        self.was_used = trio.Event()
+
+    async def run(self) -> None:
+        """Closes those that have been unused for KEPT_S, and all when it is cancelled."""
+        try:
+            while True:
+                await self.was_used.wait()
+                self.was_used = trio.Event()
+                while not self.pool.is_empty:
+                    await trio.sleep(KEPT_S)
+                    self.pool.close_unused()
+        finally:
+            self.pool.close_all()
+
+
 async def ask_members(
-    service: Service, words: Sequence[str], revision: int, timeout_ms: float
+    service: Service,
+    words: Sequence[str],
+    revision: int,
+    timeout_ms: float,
+    kept: KeptConnections | None = None,
 ) -> list[tuple[MemberView, Answer]]:
     """The answer of each other member, by address. It uses the task's login.
 
@@ -39,39 +68,57 @@ async def ask_members(
         words: those after GRAPEVINE CONFIG.
         revision: of the settings. A member is asked again until it has applied that.
         timeout_ms: for each member.
+        kept: None for new connections, which also shows whether the login still works.
     """
     others = [each for each in service.topology.members.values() if each.status != "left"]
     others = sorted((each for each in others if each.id != service.id), key=member_address)
+    waiting = (each for each in others if each.usable)
     answers: dict[str, Answer] = {}
-    places = trio.CapacityLimiter(ASKED_AT_ONCE)
 
-    async def ask(member: MemberView) -> None:
-        async with places:
+    async def ask_some() -> None:
+        for member in waiting:
             with trio.move_on_after(timeout_ms / 1000):
-                answers[member.id] = await _answer_of(member, words, revision, timeout_ms)
+                answers[member.id] = await _answer_of(member, words, revision, timeout_ms, kept)
 
     async with trio.open_nursery() as nursery:
-        for member in others:
-            if member.usable:
-                nursery.start_soon(ask, member)
+        for _ in range(min(len(others), ASKED_AT_ONCE)):
+            nursery.start_soon(ask_some)
     return [(each, answers.get(each.id, SILENT)) for each in others]
 
 
-async def _answer_of(member: MemberView, words: Sequence[str], revision: int, timeout_ms: float) -> Answer:
+async def _answer_of(
+    member: MemberView, words: Sequence[str], revision: int, timeout_ms: float, kept: KeptConnections | None
+) -> Answer:
+    address = member_address(member)
+    dial = partial(Connection.open, address, timeout_ms)
+
+    async def exchange(connection: Connection, _is_new: bool) -> Answer:
+        return await _poll(connection, words, revision, timeout_ms)
+
     try:
-        async with connect(member_address(member), timeout_ms) as connection:
-            while True:
-                match await connection.request("GRAPEVINE", "CONFIG", *words):
-                    case [int(seen), *_] if seen < revision:
-                        await trio.sleep(POLL_S)
-                    case [int(), *refused]:
-                        return as_dict(refused)
-                    case ErrorReply(text=text) if "unknown subcommand" in text or Phrase.CONFIG_USAGE.is_in(
-                        text
-                    ):
-                        return OLDER
-                    case other:
-                        raise NoAnswer(f"it answers {other!r:.100}")
+        if kept is None or member.kind == "router":  # a router would count the connection among its clients
+            async with connect(address, timeout_ms) as connection:
+                return await _poll(connection, words, revision, timeout_ms)
+
+        answer = await kept.pool.ask((address, present_login()), dial, exchange, repeat_after=(NoAnswer,))
+        kept.was_used.set()
     except NoAnswer as reason:
         log.info("no answer of %s:%d to GRAPEVINE CONFIG %s: %s", member.host, member.port, words[0], reason)
         return SILENT
+    return answer
+
+
+async def _poll(connection: Connection, words: Sequence[str], revision: int, timeout_ms: float) -> Answer:
+    """Raises NoAnswer."""
+    pause_s = FIRST_POLL_S
+    while True:
+        match await connection.request("GRAPEVINE", "CONFIG", *words, timeout_ms=timeout_ms):
+            case [int(seen), *_] if seen < revision:
+                await trio.sleep(pause_s)
+                pause_s = min(2 * pause_s, POLL_S)
+            case [int(), *refused]:
+                return as_dict(refused)
+            case ErrorReply(text=text) if "unknown subcommand" in text or Phrase.CONFIG_USAGE.is_in(text):
+                return OLDER
+            case other:
+                raise NoAnswer(f"it answers {other!r:.100}")

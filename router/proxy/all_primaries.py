@@ -201,12 +201,8 @@ class AllPrimaries:
             finally:
                 self.changers.remove(client)
             return b"+OK\r\n"
-        if refusal := await config_set.objection(process_of(client), words):
-            return refusal
-        reply = await self._ask_everybody(links, words, first)
-        if reply == b"+OK\r\n":
-            await config_set.follow(process_of(client), links.identity, words)
-        return reply
+        at_primaries = partial(self._ask_everybody, links, words, first)
+        return await config_set.set_in_cluster(process_of(client), links.identity, words, at_primaries)
 
     async def _ask_whole(self, links: NodeConnections, name: str, words: list[bytes]) -> bytes:
         """Runs a command that applies to all keys of the client's whole database."""

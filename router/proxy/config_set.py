@@ -8,7 +8,7 @@ machine, and stay on the primaries. But under `grapevine up`, all processes shar
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -35,6 +35,7 @@ from router.conf_record import TLS_FILES
 from router.proxy.server_config import keep_for_restarts
 
 if TYPE_CHECKING:
+    from gossip.settings_register import Settings
     from gossip.topology import MemberView
     from node.config.config import Config
     from node.context import ProcessContext
@@ -47,8 +48,25 @@ NOT_FOR_PROXIES: Final = ("rename-command", "rename-commands", "tls-auth-clients
 _FOR_EVERY_PROCESS: Final = frozenset({"masteruser", "masterauth", "cluster-allow"})
 
 
-async def objection(router: ProcessContext, words: Sequence[bytes]) -> bytes:
-    """The encoded error if a member would refuse this CONFIG SET, before it changes anything; else empty."""
+async def set_in_cluster(
+    router: ProcessContext, identity: Identity, words: Sequence[bytes], at_primaries: Callable[[], Awaitable[bytes]]
+) -> bytes:
+    """The encoded reply to a client's CONFIG SET. `at_primaries` sends it there. Raises CommandError."""
+    checked = await _check(router, words)
+    reply = await at_primaries()
+    if reply == b"+OK\r\n":
+        await _follow(router, identity, words, checked)
+    return reply
+
+
+async def _check(router: ProcessContext, words: Sequence[bytes]) -> Settings | None:
+    """Asks the members before anything changes.
+
+    Returns:
+        The settings against which the whole command was checked; None if it has further parameters.
+    Raises:
+        CommandError: a member would refuse it.
+    """
     assert router.settings is not None
     assert router.cluster is not None
     pairs = [] if len(words) % 2 else pairs_of(words[2:])
@@ -57,19 +75,21 @@ async def objection(router: ProcessContext, words: Sequence[bytes]) -> bytes:
 
     shared = list(filter(_is_shared, pairs))
     if any(name.lower().startswith(("tls-", "gossip-")) for name, _ in set(pairs) - set(shared)):
-        return b""  # the shared ones may depend on a file that comes with them
+        return None  # the shared ones may depend on a file that comes with them
     try:
-        await router.settings.check(shared_values(shared, router.settings.applied.decided.values()))
+        basis = await router.settings.check_pairs(shared)
     except Objection as error:
         name = next(name for name, _ in shared if BY_ANY_NAME[name.lower()].name == error.parameter)
         is_primary = router.cluster.topology.shard_led_by(error.member.id) is not None
-        return b"-%b\r\n" % set_error(SetError(name, error.why if is_primary else error.reason)).failure.text
+        raise set_error(SetError(name, error.why if is_primary else error.reason)) from None
     except SetError:  # a repeated name, which the primaries refuse
-        pass
-    return b""
+        return None
+    return basis if shared == pairs else None
 
 
-async def follow(router: ProcessContext, identity: Identity, words: Sequence[bytes]) -> None:
+async def _follow(
+    router: ProcessContext, identity: Identity, words: Sequence[bytes], checked: Settings | None
+) -> None:
     """Completes a CONFIG SET that all primaries have accepted.
 
     Raises:
@@ -85,7 +105,7 @@ async def follow(router: ProcessContext, identity: Identity, words: Sequence[byt
             await _set_for(router, identity, own)
         await keep_for_restarts(router.config, files)
         if shared := list(filter(_is_shared, pairs)):
-            refusal = (await router.settings.set(shared)).refusal
+            refusal = (await router.settings.set(shared, checked=checked)).refusal
             if refusal is not None:
                 raise refusal
     except SetError as error:
