@@ -209,6 +209,7 @@ class Service(Membership):
         self._conversations: TcpExchanges | None = None
         self._tunnels: Tunnels | None = None
         self._nap = trio.CancelScope()
+        self._nap_end_ms = 0
         self._changed = trio.Event()
         self._to_write = trio.Event()
         self._persist_wanted = False
@@ -569,7 +570,8 @@ class Service(Membership):
         assert datagrams is not None
         gathering = Alarm()
         while True:
-            wait_ms = self.core.next_due_ms() - boottime_ms()
+            self._nap_end_ms = self.core.next_due_ms()
+            wait_ms = self._nap_end_ms - boottime_ms()
             if wait_ms > 0:
                 self._nap = trio.CancelScope(deadline=trio.current_time() + wait_ms / 1000)
                 with self._nap:
@@ -720,9 +722,10 @@ class Service(Membership):
         now_ms = boottime_ms()
         for action in self.core.actions(now_ms):
             self._act(action, conversations, tunnels)
-        # The core may have set an earlier timer, so shorten the driving task's current sleep.
-        due_s = trio.current_time() + (self.core.next_due_ms() - now_ms) / 1000
-        self._nap.deadline = min(self._nap.deadline, due_s)
+        # The core may have set an earlier timer. A command may have called us, and the socket loop would
+        # sleep through a deadline that moves, so the driving task wakes and sets its own.
+        if self.core.next_due_ms() < self._nap_end_ms:
+            self._nap.cancel()
 
     def _send(self, action: Send | Deliver, conversations: TcpExchanges, tunnels: Tunnels) -> None:
         data = self._codec.encode(action.envelope)

@@ -149,7 +149,6 @@ INTERNAL_FLAGS: Final = frozenset(
         "members_only",  # members send it to each other; it is `admin` or in the category `dangerous`
         "wraps_request",  # it needs a login but no permission, because the request inside it is admitted
         "on_router",  # it has no keys and a router runs it itself
-        "no_deadline",  # its handler moves no task's deadline, so the pump need not return to trio after it
         "while_halted",  # it touches no data, so it runs while another client's long request is halted
         "while_subscribed",  # a RESP2 subscriber may send it
         "while_paused",  # no pause holds it

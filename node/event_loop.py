@@ -11,6 +11,10 @@ checks for them after each turn, which lasts 1 ms plus one command.
 
 A task that another task has woken does not show in epoll. `RunnableTasks` tracks such tasks.
 
+The pump reads trio's next deadline only when it begins to run. So a command's handler or a callback of the
+pump must not shorten a task's deadline: it wakes the task instead. A pass through trio after each of them
+would cost twice as much as a short command.
+
 A command or a script may run long, but the lease and gossip cannot wait. So it halts every few ms, together
 with the pump's turn, and the few tasks that may run get a pass through trio (halting.py).
 """

@@ -321,14 +321,14 @@ COMMANDS = (
             ),
             _client(
                 "client|capa", -3, f"{_MINE} allow_busy",
-                internal_flags="no_deadline while_halted changes_connection",
+                internal_flags="while_halted changes_connection",
                 handler=capa, since="8.0.0", arguments="capability:string...",
                 console="terminal",
                 summary="Declares what this client understands, such as REDIRECT errors.",
             ),
             _client(
                 "client|getname", 2, _MINE,
-                internal_flags="no_deadline while_halted",
+                internal_flags="while_halted",
                 handler=getname, since="2.6.9", summary="Returns the name of this connection.",
             ),
             _client(
@@ -340,7 +340,7 @@ COMMANDS = (
             help_row(_client, "client", since="5.0.0"),
             _client(
                 "client|id", 2, _MINE,
-                internal_flags="no_deadline while_halted",
+                internal_flags="while_halted",
                 handler=client_id, since="5.0.0", summary="Returns the id of this connection.",
             ),
             _client(
@@ -351,7 +351,7 @@ COMMANDS = (
             ),
             _client(
                 "client|info", 2, _MINE,
-                internal_flags="no_deadline while_halted",
+                internal_flags="while_halted",
                 handler=info, since="6.2.0", tips="nondeterministic_output",
                 summary="Describes this connection.",
             ),
@@ -375,13 +375,13 @@ COMMANDS = (
             ),
             _client(
                 "client|no-evict", 3, _ADMIN,
-                internal_flags="no_deadline while_halted changes_connection",
+                internal_flags="while_halted changes_connection",
                 handler=no_evict, since="7.0.0", arguments="enabled=(ON | OFF)",
                 summary="Keeps this connection when memory for clients runs out.",
             ),
             _client(
                 "client|no-touch", 3, _MINE,
-                internal_flags="no_deadline while_halted changes_connection",
+                internal_flags="while_halted changes_connection",
                 handler=no_touch, since="7.2.0", arguments="enabled=(ON | OFF)",
                 proxy="connection",
                 summary="Lets reads of this connection leave the recency of keys alone.",
@@ -407,7 +407,7 @@ COMMANDS = (
             ),
             _client(
                 "client|setinfo", 4, _MINE,
-                internal_flags="no_deadline while_halted changes_connection",
+                internal_flags="while_halted changes_connection",
                 handler=setinfo, since="7.2.0",
                 arguments="attr=(LIB-NAME libname:string | LIB-VER libver:string)",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
@@ -415,7 +415,7 @@ COMMANDS = (
             ),
             _client(
                 "client|setname", 3, _MINE,
-                internal_flags="no_deadline while_halted changes_connection",
+                internal_flags="while_halted changes_connection",
                 handler=setname, since="2.6.9", arguments="connection-name:string",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
                 summary="Names this connection; an empty name takes it away.",

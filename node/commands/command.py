@@ -249,17 +249,15 @@ COMMANDS = (
         "command", -1, "loading stale",
         handler=everything, since="2.8.13", tips=_ANY_ORDER,
         complexity="O(N) in the number of commands",
-        internal_flags="no_deadline on_router",
+        internal_flags="on_router",
         summary="Describes every command.",
         subcommands=(
             _command(
                 "command|count", 2, "loading stale",
-                internal_flags="no_deadline",
                 handler=count, since="2.8.13", summary="Returns the number of commands.",
             ),
             _command(
                 "command|docs", -2, "loading stale",
-                internal_flags="no_deadline",
                 handler=docs, since="7.0.0", tips=_ANY_ORDER, complexity=_PER_NAME,
                 arguments="[command-name:string...]",
                 summary="Explains commands: summary, history, arguments.",
@@ -278,7 +276,6 @@ COMMANDS = (
             help_row(_command, "command", since="5.0.0"),
             _command(
                 "command|info", -2, "loading stale",
-                internal_flags="no_deadline",
                 handler=info, since="2.8.13", tips=_ANY_ORDER, complexity=_PER_NAME,
                 arguments="[command-name:string...]",
                 summary="Describes commands: arity, flags, keys, categories.",

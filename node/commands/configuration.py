@@ -134,7 +134,7 @@ COMMANDS = (
         subcommands=(
             _config(
                 "config|get", -3, _ADMIN,
-                internal_flags="no_deadline while_halted",
+                internal_flags="while_halted",
                 handler=get, since="2.0.0", complexity=_EACH,
                 arguments="parameter=(parameter:string)...",
                 fan_out="any_primary", console="run",

@@ -333,14 +333,14 @@ COMMANDS = (
     ),
     _connection(
         "auth", -2, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline while_halted changes_connection",
+        internal_flags="while_halted changes_connection",
         handler=auth, secrets=all_from(1), since="1.0.0", arguments="[username:string] password:string",
         console="terminal",
         summary="Logs the client in.",
     ),
     _connection(
         "hello", -1, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline while_halted changes_connection",
+        internal_flags="while_halted changes_connection",
         handler=hello, secrets=hello_secrets, since="6.0.0",
         arguments="[arguments=(protover:integer"
         " [AUTH username_password=(username:string password:string)] [SETNAME clientname:string])]",
@@ -356,7 +356,7 @@ COMMANDS = (
     ),
     _connection(
         "quit", -1, "noscript loading stale fast no_auth allow_busy",
-        internal_flags="no_deadline while_halted not_queued while_subscribed",
+        internal_flags="while_halted not_queued while_subscribed",
         handler=end, since="1.0.0",
         console="terminal",
         summary="Ends the connection after the replies so far.",

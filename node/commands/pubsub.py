@@ -14,7 +14,7 @@ from node.commands.arguments import wrong_subcommand
 from node.commands.help import help_row
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.pubsub import BY_WORD, reports_shared
-from node.engine.requests.reply import NOTED, Reply
+from node.engine.requests.reply import NO_REPLY, Reply
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -29,7 +29,7 @@ UNSUBSCRIBING: Final = {"unsubscribe": CHANNELS, "punsubscribe": PATTERNS, "suns
 def _subscribing(kind: int) -> Handler:
     def subscribe(session: Session, args: list[bytes]) -> Reply:
         session.engine.observer.pubsub.subscribe(session, kind, args[1:])
-        return NOTED
+        return NO_REPLY
 
     return subscribe
 
@@ -37,7 +37,7 @@ def _subscribing(kind: int) -> Handler:
 def _unsubscribing(kind: int) -> Handler:
     def unsubscribe(session: Session, args: list[bytes]) -> Reply:
         session.engine.observer.pubsub.unsubscribe(session, kind, args[1:])
-        return NOTED
+        return NO_REPLY
 
     return unsubscribe
 

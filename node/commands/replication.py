@@ -13,7 +13,7 @@ from node.commands.arguments import SYNTAX_ERROR, integer, shown, timeout
 from node.context import node_of
 from node.engine.requests.basics import refusal_at_replica
 from node.engine.requests.dialled_host import DIALLED
-from node.engine.requests.reply import NO_REPLY, NOTED, OK, CommandError, Failure, Reply, Status
+from node.engine.requests.reply import NO_REPLY, OK, CommandError, Failure, Reply, Status
 from node.engine.scripts import shard_scripts
 from node.namespaces.manager import resend_namespaces
 from node.network.tcp_health import retransmit_every_second
@@ -176,7 +176,7 @@ class ReplicaOption:
         args = self._args
         synced = integer(args[4], low=-1) if len(args) == 5 and args[3].lower() == b"fack" else -1
         self._feeder.acknowledged(self._session, integer(self._value, low=0), synced)
-        return NOTED
+        return NO_REPLY
 
     def port(self) -> None:
         self._feeder.greet(self._session).port = integer(self._value, low=0, high=65535)
@@ -386,14 +386,13 @@ COMMANDS = (
     ),
     _server(
         "role", 1, "noscript loading stale fast",
-        internal_flags="no_deadline while_halted while_failing_over",
+        internal_flags="while_halted while_failing_over",
         handler=role, since="2.8.12", categories="admin dangerous",
         proxy="as_one_server",
         summary="Returns this node's role, with its replicas or its primary.",
     ),
     command(
         "wait", 3, "",
-        internal_flags="no_deadline",
         group="generic", since="3.0.0", categories="connection",
         arguments="numreplicas:integer timeout:integer",
         tips="request_policy:all_shards response_policy:agg_min",

@@ -76,7 +76,6 @@ COMMANDS = (
         " [LEN words:integer] [SEPARATOR separator:string])]"
         f" [sortby=(SORTBY field:string [order=(ASC | DESC)])] [{_LIMIT}] {_OPTIONS}",
         complexity="About O(log N) for KNN with HNSW, else up to O(N), in the number of indexed keys",
-        internal_flags="no_deadline",  # in a cluster it wakes a task, which ends the pump's run anyway
         summary="Finds keys by vector similarity, tags, numbers and words.",
     ),
     _search(

@@ -194,7 +194,7 @@ COMMANDS = (
         "info", -1, "loading stale",
         handler=info, categories="dangerous", since="1.0.0", arguments="[section:string...]",
         tips="nondeterministic_output request_policy:all_shards response_policy:special",
-        internal_flags="no_deadline on_router while_halted",
+        internal_flags="on_router while_halted",
         proxy="report",
         summary="Returns statistics about the node, by section.",
     ),

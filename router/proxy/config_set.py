@@ -49,7 +49,10 @@ _FOR_EVERY_PROCESS: Final = frozenset({"masteruser", "masterauth", "cluster-allo
 
 
 async def set_in_cluster(
-    router: ProcessContext, identity: Identity, words: Sequence[bytes], at_primaries: Callable[[], Awaitable[bytes]]
+    router: ProcessContext,
+    identity: Identity,
+    words: Sequence[bytes],
+    at_primaries: Callable[[], Awaitable[bytes]],
 ) -> bytes:
     """The encoded reply to a client's CONFIG SET. `at_primaries` sends it there. Raises CommandError."""
     checked = await _check(router, words)

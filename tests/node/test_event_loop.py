@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import ast
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
 
 import pytest
 import trio
@@ -91,11 +93,32 @@ async def test_what_a_handler_wakes_runs_at_once(driven: Driven) -> None:
         await woken.wait()
 
 
-async def test_a_deadline_that_a_handler_sets_counts(driven: Driven) -> None:
+def moved_deadlines(tree: ast.AST) -> Iterator[int]:
+    """The lines outside tasks that assign a deadline of trio's."""
+    for child in ast.iter_child_nodes(tree):
+        is_assigned = isinstance(child, ast.Attribute) and isinstance(child.ctx, ast.Store)
+        if is_assigned and child.attr in ("deadline", "relative_deadline"):
+            yield child.lineno
+        elif not isinstance(child, ast.AsyncFunctionDef):
+            yield from moved_deadlines(child)
+
+
+@pytest.mark.extended
+def test_only_tasks_move_deadlines() -> None:
+    """The pump would sleep through one that a handler has moved."""
+    assert list(moved_deadlines(ast.parse("def hurry():\n    scope.deadline = 0"))) == [2]
+
+    root = Path(__file__).parents[2]
+    sources = [path for folder in ("gossip", "node", "router") for path in (root / folder).rglob("*.py")]
+    found = [f"{path}:{line}" for path in sources for line in moved_deadlines(ast.parse(path.read_text()))]
+    assert found == []
+
+
+async def test_a_task_that_a_handler_cancels_runs_at_once(driven: Driven) -> None:
     scope = trio.CancelScope()
 
     def hurry(_session: Session, _args: list[bytes]) -> Reply:
-        scope.deadline = trio.current_time() + 0.02
+        scope.cancel()
         return BLOCKED
 
     driven.engine.add_command(make("hurry", 1, hurry))

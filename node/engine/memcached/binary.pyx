@@ -355,7 +355,6 @@ cdef int _run(MemcachedSession s) except -1:
         return _end(s, "it said quit")
     if verb == VERB_FLUSH_ALL:
         return s.run_flush()
-    s.engine.python_calls += 1
     return translate(&s.out, s.header, b"ERROR" if s.shared.ask is None else s.shared.ask(s, text_words(request, s.argv)))
 
 

@@ -632,7 +632,6 @@ cdef class MemcachedSession(Session):
             self.closing = True
             self.close_reason = "it speaks HTTP"
             return ANSWERED
-        self.engine.python_calls += 1
         text = b"ERROR\r\n" if self.shared.ask is None else self.shared.ask(self, self.arguments())
         return buf_append(&self.out, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
 

@@ -36,7 +36,7 @@ from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 
 from node.engine.data.entries import DoesNotFit, UnreadableValue
 from node.engine.memory.checkpoints import Stopped
-from node.engine.requests.reply import BLOCKED, NO_REPLY, NOTED, CommandError
+from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError
 from node.engine.requests.request_limits import COLLECTIONS
 
 # Redis's limits on how much of a command the slow log keeps.
@@ -443,12 +443,9 @@ cdef class Call(HeldReplies):
 
     cdef int _call_python(self, Command command) except -1:
         cdef Py_ssize_t mark = self.out.used_bytes
-        cdef bint counted
         if command.handler is None:  # the first call of a family that is imported on demand
             self.engine.registry.load(command.spec.engine_module)
             return (<command_fn> command.compiled)(self)
-        counted = "no_deadline" not in command.spec.internal_flags
-        self.engine.python_calls += counted
         try:
             value = command.handler(self, self.arguments())
         except CommandError as error:
@@ -460,9 +457,6 @@ cdef class Call(HeldReplies):
             self.broke(error)
             return 0
         if value is NO_REPLY:
-            return 0
-        if value is NOTED:
-            self.engine.python_calls -= counted
             return 0
         if value is BLOCKED:
             self.blocked = True

@@ -21,10 +21,7 @@ The session turns a reply into bytes; handlers never see the protocol version. T
 | `Constant(make)`           | what `make()` returns, encoded once | the same      |
 | `Encoded` (replies.pyx)    | its bytes          | the same                       |
 | `NO_REPLY`                 | nothing            | nothing                        |
-| `NOTED`                    | nothing            | nothing                        |
 | `BLOCKED`                  | nothing until `session.unblock(reply)` | the same   |
-
-`NOTED` also means that the handler only woke tasks, so the pump need not check for new deadlines.
 
 `bool` comes before `int` on purpose: True is an int to Python and must not become `:1` in RESP3.
 
@@ -215,7 +212,6 @@ class Special(enum.Enum):
 
     NULL_ARRAY = "null array"
     NO_REPLY = "no reply"
-    NOTED = "no reply, and no new deadline"
     BLOCKED = "blocked"
 
     def __repr__(self) -> str:
@@ -224,7 +220,6 @@ class Special(enum.Enum):
 
 NULL_ARRAY: Final = Special.NULL_ARRAY
 NO_REPLY: Final = Special.NO_REPLY
-NOTED: Final = Special.NOTED
 BLOCKED: Final = Special.BLOCKED
 
 OK: Final = Status(b"OK")
@@ -244,7 +239,7 @@ type Reply = (
     | Push
     | Constant
     | Rows
-    | Literal[Special.NULL_ARRAY, Special.NO_REPLY, Special.NOTED, Special.BLOCKED]
+    | Literal[Special.NULL_ARRAY, Special.NO_REPLY, Special.BLOCKED]
     | "Encoded"
     | Sequence["Reply"]
     | Set["Reply"]

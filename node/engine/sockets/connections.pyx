@@ -24,7 +24,6 @@ from node.engine.sockets.channels cimport Channel, channel_at, is_channel, socke
 from node.engine.sockets.kept_replies cimport stop_keeping
 from node.engine.sockets.poller cimport EPOLLIN, LISTENER_TAG, Poller
 from node.engine.requests.pubsub cimport has_own_subscriptions
-from node.engine.requests.registry cimport FLAG_ADMIN
 from node.engine.requests.session cimport Session
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 from node.engine.sockets.tls cimport TlsContext, TlsStream, tls_end, tls_read_ahead
@@ -92,13 +91,6 @@ FULL = b"-ERR max number of clients reached\r\n"
 
 cdef inline uint64_t _tag_of(Session session) noexcept:
     return <uint64_t> <void *> <PyObject *> session
-
-
-# Whether the end of this client is no event for replication, backups or slot moves.
-cdef inline bint _is_ordinary(Session session) noexcept:
-    if not is_client(session):
-        return False
-    return session.command is None or not session.command.flags & FLAG_ADMIN
 
 
 cdef inline void _set_option(int fd, int level, int option, int value) noexcept:
@@ -266,8 +258,6 @@ cdef class Connections:
         buf_free(&session.holds)
         session.hold_at = 0
         resume = session.on_resume
-        if resume is not None or not _is_ordinary(session):  # the callbacks may set a deadline
-            self.engine.python_calls += 1
         session.on_resume = None
         session.on_drained = None
         for callback in (resume, self.on_close):

@@ -347,7 +347,6 @@ cdef class Pump(Inflow):
         cdef int64_t begun_us = clock_us(CLOCK_BOOTTIME)
         cdef int64_t now_us = begun_us
         cdef int64_t wait_us
-        cdef int64_t python_calls = engine.python_calls
         cdef int handled
         cdef int timeout_ms
         require_open()
@@ -367,10 +366,6 @@ cdef class Pump(Inflow):
                 if self._others_due:
                     return True
                 now_us = clock_us(CLOCK_BOOTTIME)
-                # Python code may have set a deadline earlier than sleep_us, so return. Long work never sleeps and is batched up
-                # to TURN_US, because returning after each of its short turns slows searches by 6 %.
-                if engine.python_calls != python_calls and (not self._unfinished or now_us - begun_us >= TURN_US):
-                    return True
                 if now_us - begun_us >= budget_us or 0 < sleep_us <= now_us - begun_us:
                     return True
         finally:

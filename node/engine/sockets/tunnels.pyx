@@ -176,7 +176,6 @@ cdef class Tunnel:
         self._fd, self._tls, self._readable, self._blocked = -1, NULL, False, False
         self._has_leavers |= self._multiplexer.holds
         multiplexer_lose(&self._multiplexer)
-        self._pump.engine.python_calls += 1
         if self.on_close is not None:
             self.on_close(reason)
 
@@ -252,7 +251,6 @@ cdef class Tunnel:
                     else:
                         channel_close(fd)
         else:
-            self._pump.engine.python_calls += 1
             self.on_answer(fd, effect == ACCEPTED)
         return 0
 
@@ -286,7 +284,6 @@ cdef class Tunnel:
 
         for session in leavers:
             if session is not None:
-                self._pump.engine.python_calls += 1
                 self._pump.drop_given_up(session, "it has left while a cut held its requests")
                 self._kept.append(session)
         self._kept_until_ms = self._multiplexer.now_ms + KEPT_MS

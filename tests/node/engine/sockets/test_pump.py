@@ -20,7 +20,7 @@ from client.resp import encode_command
 from node.engine.requests import basics
 from node.engine.requests.acl import Selector
 from node.engine.requests.engine import Engine
-from node.engine.requests.reply import BLOCKED, NO_REPLY, NOTED, OK, Reply
+from node.engine.requests.reply import BLOCKED, NO_REPLY, OK, Reply
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.engine.sockets.tls import TlsContext, TlsStream
@@ -672,20 +672,26 @@ def test_the_callers_deadline_counts_however_busy_clients_are(saturated: tuple[P
     assert 0 < pump.engine.statistics()["commands"] <= 50
 
 
-@pytest.mark.parametrize(("answer", "left_early"), [(NO_REPLY, True), (NOTED, False)])
-def test_a_handler_in_python_ends_the_run_unless_it_says_that_it_set_no_deadline(
-    saturated: tuple[Pump, socket.socket], answer: Reply, left_early: bool
+@pytest.mark.parametrize("wakes_task", [True, False])
+def test_a_handler_in_python_ends_the_run_only_for_a_task(
+    saturated: tuple[Pump, socket.socket], wakes_task: bool
 ) -> None:
     pump, _theirs = (
         saturated  # nobody reads its replies: what it sent is executed, and then there is nothing to do
     )
-    pump.engine.add_command(make("note", 1, lambda _session, _args: answer))
+
+    def note(_session: Session, _args: list[bytes]) -> Reply:
+        if wakes_task:
+            pump.leave_soon()
+        return NO_REPLY
+
+    pump.engine.add_command(make("note", 1, note))
     other, mine = socket.socketpair()
     other.setblocking(False)
     pump.adopt(other.detach(), Session(pump.engine))
     with mine:
         mine.send(encode_command(b"NOTE"))
-        assert pump.run(LONG_US, 0) is left_early
+        assert pump.run(LONG_US, 0) is wakes_task
 
 
 def test_the_longest_turn_is_known(engine: Engine) -> None:
