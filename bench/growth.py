@@ -31,7 +31,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from bench.harness import sites
-from bench.harness.calls import ROUNDS, Calls, left_out, make_calls
+from bench.harness.calls import ROUNDS, Calls, asks_all_primaries, left_out, make_calls, model_key
 from bench.harness.client import Client, CommandRefused
 from bench.harness.measure import cpu_ns, resting_cpu_ns
 from bench.harness.python_calls import PythonCalls, sees_the_engine
@@ -60,7 +60,6 @@ INDEX: Final = (
 REST: Final = "(at rest)"
 CONNECT: Final = "(connect and close)"
 WHOLE_SCAN: Final = "(scan to the end)"
-VOTED: Final = ("acl|setuser", "acl|deluser", "namespace|set")  # every member learns of the change
 # The costs that may grow although Redis's do not: the commands, the things, and the reason.
 OWN_WALKS: Final = (
     ("memory|compression", "keys keys-elsewhere databases", "it compresses a sample, which has a limit"),
@@ -127,22 +126,23 @@ def _cost_of(meter: Meter, site: Site, work: Callable[[], object], times: float)
 
 @cache
 def _calls_of(spec: CommandSpec, count: int, node_id: bytes) -> Calls:
-    return make_calls(spec, count, prefix=TAG, node_id=node_id)
+    return make_calls(spec, count, tag=TAG, node_id=node_id)
 
 
 def _command(spec: CommandSpec, meter: Meter, site: Site) -> Costs:
-    fill, keys, (first, *calls) = _calls_of(spec, 1 + meter.calls, site.node_id)
+    model, copies, keys, (first, *calls) = _calls_of(spec, 1 + meter.calls, site.node_id)
     try:
         with site.connect() as client:
             began_s = time.monotonic()
-            client.ask([*fill, *first])  # the first call may import a module, or open a connection
+            # The first call may import a module, or open a connection.
+            client.ask([*model, *copies, *first])
             if time.monotonic() - began_s > SLOW_S:
                 del calls[1:]
             return _cost_of(meter, site, partial(client.ask, [*chain(*calls)]), len(calls))
     finally:
         if keys:
             with site.connect() as client:
-                client.ask([encode_command("DEL", *keys)])
+                client.ask([encode_command("DEL", model_key(TAG), *keys)])
 
 
 def _connection(meter: Meter, site: Site) -> Costs:
@@ -196,16 +196,7 @@ def _asks_all(case: Case, site: Site) -> bool:
     """Whether this site must ask every primary, or tell every member."""
     if (spec := case.spec) is None:
         return case.name == WHOLE_SCAN and bool(site.node_pids)
-    if spec.group == "search" or "cluster_wide" in spec.internal_flags or spec.name in VOTED:
-        return True
-
-    if spec.name == "psubscribe":  # any primary may publish on a channel that matches
-        return bool(site.node_pids)
-    if spec.name == "ssubscribe":  # every node has it, so that a migration has no subscription to move
-        return bool(site.node_pids)
-
-    is_fanned_out = spec.fan_out not in (None, "any_primary") or spec.report is not None
-    return bool(site.node_pids) and (is_fanned_out or spec.proxy in ("report", "all_primaries"))
+    return asks_all_primaries(spec, is_at_proxy=bool(site.node_pids))
 
 
 def cases(seed: int = 0) -> list[Case]:

@@ -1,12 +1,16 @@
 """A request for every command of the table, which a server accepts again and again.
 
 A call is made from the syntax in the command's row, unless CALLS or ROUNDS has a better one. Its keys hold a
-value of the command's type with 100 members, and each write gets keys of its own.
+value of the command's type and of the chosen size, and each write gets keys of its own.
 """
 
 import hashlib
+import json
 import shlex
-from itertools import count
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from functools import cache
+from itertools import count, cycle
 from typing import Final, NamedTuple
 
 from bench.harness.samples import plain_word, sample
@@ -14,24 +18,70 @@ from client.resp import encode_command
 from node.command_table import CommandSpec
 from node.commands.syntax import Argument
 
-_MEMBERS: Final = ["x", *map(str, range(99))]
-# By group: the commands that fill a key, whose name takes the place of the empty word.
-VALUES: Final[dict[str, list[list[str]]]] = {
-    "hash": [["HSET", "", *(word for each in _MEMBERS for word in (each, "1"))]],
-    "list": [["RPUSH", "", *_MEMBERS]],
-    "set": [["SADD", "", *_MEMBERS]],
-    "sorted-set": [["ZADD", "", *(word for at, each in enumerate(_MEMBERS) for word in (str(at), each))]],
-    "geo": [["GEOADD", "", *(word for at, each in enumerate(_MEMBERS) for word in (f"1.{at}", "1", each))]],
-    "hyperloglog": [["PFADD", "", *_MEMBERS]],
-    "json": [["JSON.SET", "", "$", '{"a": [1, 2], "b": true, "n": 1, "s": "x"}']],
-    "bloom": [["BF.MADD", "", *_MEMBERS]],
-    "vectorset": [["VADD", "", "VALUES", "2", "1", "2", "x"]],
-    "stream": [["XADD", "", f"{at}-1", "x", "1"] for at in range(1, 101)]
-    + [
-        ["XGROUP", "CREATE", "", "x", "0"],
-        ["XREADGROUP", "GROUP", "x", "x", "COUNT", "10", "STREAMS", "", ">"],
-    ],
-}
+
+class Size(NamedTuple):
+    """
+    Attributes:
+        members: of a collection.
+        text: the value of a string.
+        repeats: how often a call has an argument that may be repeated.
+    """
+
+    name: str
+    members: tuple[str, ...]
+    text: str
+    repeats: int
+
+
+SMALL: Final = Size("small", ("x", *map(str, range(99))), "100", 1)
+LARGE: Final = Size("large", ("x", *(f"m{number}" for number in range(999))), "v" * 16_000, 100)
+INTEGERS: Final = Size("integers", tuple(str(7 * number) for number in range(500)), "100", 100)
+KEYS_COMBINED_MAX: Final = 3  # collections in one call
+
+
+def numbered(template: str, times: int, between: str = " ") -> str:
+    """The template so many times, with 0, 1, 2, ... in place of `#`."""
+    return between.join(template.replace("#", str(number)) for number in range(times))
+
+
+def _document(size: Size) -> str:
+    return json.dumps({"a": [*range(2 * size.repeats)], "b": True, "n": 1, "s": size.text[:1_000]})
+
+
+@cache
+def value_requests(group: str, size: Size, key: bytes) -> list[bytes]:
+    """The requests that give a key a value for the commands of this group."""
+    places = [*enumerate(size.members)]
+    commands: list[list[str | int]]
+    match group:
+        case "hash":
+            commands = [["HSET", "", *(word for each in size.members for word in (each, "1"))]]
+        case "list":
+            commands = [["RPUSH", "", *size.members]]
+        case "set":
+            commands = [["SADD", "", *size.members]]
+        case "sorted-set":
+            commands = [["ZADD", "", *(word for at, each in places for word in (str(at), each))]]
+        case "geo":
+            commands = [["GEOADD", "", *(word for at, each in places for word in (f"1.{at}", "1", each))]]
+        case "hyperloglog":
+            commands = [["PFADD", "", *size.members]]
+            commands += [["PFADD", "", *numbered("more#", 50 * (size.repeats - 1)).split()]]
+        case "json":
+            commands = [["JSON.SET", "", "$", _document(size)]]
+        case "bloom":
+            commands = [["BF.MADD", "", *size.members]]
+        case "vectorset":
+            commands = [["VADD", "", "VALUES", 2, 1, 2 + at, each] for at, each in places[: size.repeats]]
+        case "stream":
+            commands = [["XADD", "", f"{at + 1}-1", "x", "1"] for at, _ in places]
+            commands += [["XGROUP", "CREATE", "", "x", "0"]]
+            commands += [["XREADGROUP", "GROUP", "x", "x", "COUNT", len(places) // 10, "STREAMS", "", ">"]]
+        case _:
+            commands = [["SET", "", size.text]]
+    return [encode_command(*(word or key for word in words)) for words in commands]
+
+
 # The arguments, quoted as for a shell. KEY stands for a key with a value, NEW for one without, and MYID
 # for the server's id in its cluster.
 CALLS: Final = {
@@ -55,7 +105,7 @@ CALLS: Final = {
     "client|setinfo": "LIB-NAME sweep",
     "client|setname": "sweep",
     "client|unblock": "999999999",
-    "clusterscan": "0",
+    "clusterscan": "0-{b}-0",
     "cluster|count-failure-reports": "MYID",
     "cluster|getkeysinslot": "1 1",
     "cluster|replicas": "MYID",
@@ -133,7 +183,7 @@ CALLS: Final = {
     "xread": "STREAMS KEY 0",
     "xreadgroup": "GROUP x x COUNT 10 STREAMS KEY >",
     "xrevrange": "KEY + -",
-    "xsetid": "KEY 200-1",
+    "xsetid": "KEY 2000-1",
     "xtrim": "KEY MAXLEN 50",
     "zlexcount": "KEY - +",
     "zrange": "KEY 0 -1",
@@ -142,13 +192,76 @@ CALLS: Final = {
     "zremrangebylex": "KEY [a [z",
     "zrevrangebylex": "KEY + -",
 }
+_IDS: Final = " ".join(f"{number}-1" for number in range(1, 101))
+_NUMBERS: Final = numbered("#", 100)
+_TEXT: Final = LARGE.text
+# The same for the sizes beyond SMALL, where the syntax or CALLS would give a small call or a wrong one.
+LARGE_CALLS: Final = {
+    "bitcount": "KEY",
+    "bitfield": "KEY " + numbered("INCRBY u8 1#0 1", 100),
+    "bitfield_ro": "KEY " + numbered("GET u8 1#0", 100),
+    "blmpop": "1 1 KEY LEFT COUNT 100",
+    "bzmpop": "1 1 KEY MIN COUNT 100",
+    "command|docs": "",
+    "command|info": "",
+    "config|get": "*",
+    "echo": _TEXT,
+    "eval": f"return(ARGV) 0 {_NUMBERS}",
+    "eval_ro": f"return(ARGV) 0 {_NUMBERS}",
+    "ft.aggregate": "x * GROUPBY 1 @x REDUCE SUM 1 @n AS total",
+    "ft.search": "x * SORTBY n LIMIT 0 100",
+    "hrandfield": "KEY 100 WITHVALUES",
+    "hscan": "KEY 0 COUNT 500",
+    "info": "everything",
+    "json.arrappend": f"KEY $.a {_NUMBERS}",
+    "json.arrindex": "KEY $.a 199",
+    "json.arrinsert": f"KEY $.a 0 {_NUMBERS}",
+    "json.mget": "KEY KEY KEY $",
+    "json.mset": numbered(f"KEY $ '{_document(LARGE)}'", KEYS_COMBINED_MAX),
+    "json.set": f"KEY $ '{_document(LARGE)}'",
+    "lindex": "KEY 500",
+    "linsert": "KEY BEFORE m500 y",
+    "lmpop": "1 KEY LEFT COUNT 100",
+    "lpop": "KEY 100",
+    "lpos": "KEY m900",
+    "lrem": "KEY 0 m500",
+    "lset": "KEY 500 y",
+    "ltrim": "KEY 100 -100",
+    "ping": _TEXT,
+    "publish": f"x {_TEXT}",
+    "rpop": "KEY 100",
+    "scan": "0 COUNT 1000",
+    "sort": "KEY ALPHA LIMIT 0 10",
+    "spop": "KEY 100",
+    "spublish": f"x {_TEXT}",
+    "srandmember": "KEY 100",
+    "sscan": "KEY 0 COUNT 500",
+    "xack": f"KEY x {_IDS}",
+    "xackdel": f"KEY x IDS 100 {_IDS}",
+    "xadd": "KEY * " + numbered("field# value#", 100),
+    "xclaim": f"KEY x y 0 {_IDS}",
+    "xdel": f"KEY {_IDS}",
+    "xdelex": f"KEY IDS 100 {_IDS}",
+    "xinfo|stream": "KEY FULL",
+    "xnack": f"KEY x FAIL IDS 100 {_IDS}",
+    "xpending": "KEY x - + 100",
+    "xreadgroup": "GROUP x x COUNT 100 STREAMS KEY >",
+    "zmpop": "1 KEY MIN COUNT 100",
+    "zpopmax": "KEY 100",
+    "zpopmin": "KEY 100",
+    "zrandmember": "KEY 100 WITHSCORES",
+    "zscan": "KEY 0 COUNT 500",
+}
+# By the argument's name. A large range is the whole value.
+_WORDS: Final = {"cursor": b"0"}
+_LARGE_WORDS: Final = {**_WORDS, "start": b"0", "stop": b"-1", "end": b"-1", "min": b"-inf", "max": b"+inf"}
 _DUMPS: Final = {
     "STRING_DUMP": bytes.fromhex("0001780c00e9f6b29f47c2d699"),
     "LIBRARIES_DUMP": bytes.fromhex("0c0096ed6880f5553c93"),
 }
 
-_SHA: Final = hashlib.sha1(b"return(1)", usedforsecurity=False).hexdigest()
-_LOAD: Final = (
+SCRIPT_SHA: Final = hashlib.sha1(b"return(1)", usedforsecurity=False).hexdigest()
+FUNCTION_LOAD: Final = (
     "FUNCTION LOAD REPLACE \"#!lua name=x\nredis.register_function{function_name='x',"
     " callback=function() return 1 end, flags={'no-writes'}}\""
 )
@@ -168,10 +281,12 @@ _ROUNDS: Final = {
     ),
     "client|pause": "CLIENT PAUSE 0 WRITE; CLIENT UNPAUSE",
     "client|prefix": "CLIENT PREFIX {x}:; RESET",
-    "evalsha": f"EVAL return(1) 1 KEY; EVALSHA {_SHA} 1 KEY",
-    "evalsha_ro": f"EVAL_RO return(1) 1 KEY; EVALSHA_RO {_SHA} 1 KEY",
-    "script|show": f"SCRIPT LOAD return(1); SCRIPT SHOW {_SHA}",
-    "function|load function|delete fcall fcall_ro": f"{_LOAD}; FCALL x 0; FCALL_RO x 0; FUNCTION DELETE x",
+    "evalsha": f"EVAL return(1) 1 KEY; EVALSHA {SCRIPT_SHA} 1 KEY",
+    "evalsha_ro": f"EVAL_RO return(1) 1 KEY; EVALSHA_RO {SCRIPT_SHA} 1 KEY",
+    "script|show": f"SCRIPT LOAD return(1); SCRIPT SHOW {SCRIPT_SHA}",
+    "function|load function|delete fcall fcall_ro": (
+        f"{FUNCTION_LOAD}; FCALL x 0; FCALL_RO x 0; FUNCTION DELETE x"
+    ),
     "ft.create ft.dropindex": f"{_CREATE}; FT.DROPINDEX y",
     "ft.alter": f"{_CREATE}; FT.ALTER y SCHEMA ADD y TAG; FT.DROPINDEX y",
     "ft.aliasadd ft.aliasdel": "FT.ALIASADD z x; FT.ALIASDEL z",
@@ -179,6 +294,8 @@ _ROUNDS: Final = {
     "hotkeys|start hotkeys|stop hotkeys|get": "HOTKEYS START METRICS 1 CPU; HOTKEYS STOP; HOTKEYS GET",
 }
 ROUNDS: Final = {name: requests for names, requests in _ROUNDS.items() for name in names.split()}
+
+_VOTED: Final = ("acl|setuser", "acl|deluser", "namespace|set")  # every member learns of the change
 
 # The commands without a request, by the reason. A container's name stands for all its subcommands.
 _LEFT_OUT: Final = {
@@ -211,27 +328,54 @@ def left_out(spec: CommandSpec) -> str:
     return next((reason for reason, listed in _LEFT_OUT.items() if names & set(listed.split())), "")
 
 
+def asks_all_primaries(spec: CommandSpec, *, is_at_proxy: bool) -> bool:
+    """Whether a shard, or the proxy, must ask every primary for this command, or tell every member."""
+    if spec.group == "search" or "cluster_wide" in spec.internal_flags or spec.name in _VOTED:
+        return True
+
+    if spec.name == "psubscribe":  # any primary may publish on a channel that matches
+        return is_at_proxy
+    if spec.name == "ssubscribe":  # every node has it, so that a migration has no subscription to move
+        return is_at_proxy
+
+    is_fanned_out = spec.fan_out not in (None, "any_primary") or spec.report is not None
+    return is_at_proxy and (is_fanned_out or spec.proxy in ("report", "all_primaries"))
+
+
 class Calls(NamedTuple):
     """
     Attributes:
-        fill: the requests that give the keys their values.
-        keys: all that `fill` and the calls may create.
+        model: the requests that make a key with the value.
+        copies: the requests that give the calls' keys that value.
+        keys: all that the copies and the calls may create.
         calls: each has one request, or those of a round.
     """
 
-    fill: list[bytes]
+    model: list[bytes]
+    copies: list[bytes]
     keys: list[bytes]
     calls: list[list[bytes]]
 
 
+def model_key(tag: bytes) -> bytes:
+    """The key that `Calls.model` makes."""
+    return tag + b"model"
+
+
 def make_calls(
-    spec: CommandSpec, calls: int, *, arguments: str | None = None, prefix: bytes = b"", node_id: bytes = b""
+    spec: CommandSpec,
+    calls: int,
+    *,
+    size: Size = SMALL,
+    tag: bytes = b"",
+    suffix: bytes = b"",
+    node_id: bytes = b"",
 ) -> Calls:
     """So many calls of a command.
 
     Args:
-        arguments: as in CALLS, in place of those or of a round.
-        prefix: of all keys, for example a hash tag.
+        tag: begins all keys, so that they can have one slot.
+        suffix: ends the keys of the calls.
         node_id: stands for MYID.
     """
     filled: list[bytes] = []
@@ -239,39 +383,71 @@ def make_calls(
     numbers = count()
 
     def key(among: list[bytes]) -> bytes:
-        among.append(b"%bkey:%d" % (prefix, next(numbers)))
+        among.append(b"%bkey:%d%b" % (tag, next(numbers), suffix))
         return among[-1]
-
-    def sampled(argument: Argument) -> bytes:
-        return key(filled) if argument.kind == "key" else plain_word(argument)
 
     def written(word: str) -> bytes:
         if word in ("KEY", "NEW"):
             return key(filled if word == "KEY" else unfilled)
         return node_id if word == "MYID" else _DUMPS.get(word, word.encode())
 
-    lines = _lines_of(spec, arguments)
+    lines = _lines_of(spec, size)
 
     def call() -> list[bytes]:
         if lines is None:
-            return [encode_command(*sample(spec, sampled))]
+            return [encode_command(*_from_syntax(spec, size, lambda: key(filled)))]
         return [encode_command(*map(written, words)) for words in lines]
 
     made = [call() for _ in range(calls)] if "write" in spec.flags else [call()] * calls
     if not filled:
-        return Calls([], unfilled, made)
+        return Calls([], [], unfilled, made)
 
-    model = key(unfilled)
-    value = VALUES.get("list" if spec.name.startswith("sort") else spec.group, [["SET", "", "100"]])
-    fill = [encode_command(*(word or model for word in words)) for words in value]
-    fill += [encode_command("COPY", model, each) for each in filled]
-    return Calls(fill, filled + unfilled, made)
+    if spec.group == "vectorset":  # Redis cannot copy these
+        fill = [request for each in filled for request in value_requests(spec.group, size, each)]
+        return Calls([], fill, filled + unfilled, made)
+
+    group = "list" if spec.name.startswith("sort") else spec.group
+    model = value_requests(group, SMALL if _has_many_keys(spec) else size, model_key(tag))
+    copies = [encode_command("COPY", model_key(tag), each) for each in filled]
+    return Calls(model, copies, filled + unfilled, made)
 
 
-def _lines_of(spec: CommandSpec, arguments: str | None) -> list[list[str]] | None:
+def _has_many_keys(spec: CommandSpec) -> bool:
+    """Whether a large call has many small strings, as one of MGET does."""
+    return spec.group in ("string", "generic") and len(spec.key_specs) == 1 and spec.last_key != 1
+
+
+def _from_syntax(spec: CommandSpec, size: Size, new_key: Callable[[], bytes]) -> list[bytes]:
+    members: dict[str, Iterator[str]] = defaultdict(lambda: cycle(size.members))
+    key_count = size.repeats if _has_many_keys(spec) else min(size.repeats, KEYS_COMBINED_MAX)
+
+    def repeats(argument: Argument) -> int:
+        has_key = any(each.kind == "key" for each in (argument, *argument.children))
+        return key_count if has_key else size.repeats
+
+    def word(argument: Argument) -> bytes:
+        if argument.kind == "key":
+            return new_key()
+        if argument.name in ("numkeys", "numfields", "numtags"):
+            return b"%d" % (key_count if argument.name == "numkeys" else size.repeats)
+        if argument.name in ("member", "field", "element", "item"):
+            return next(members[argument.name]).encode()
+        if size is SMALL:
+            return _WORDS.get(argument.name) or plain_word(argument)
+
+        if argument.name == "value" and spec.group == "string" and not _has_many_keys(spec):
+            return size.text.encode()
+        return _LARGE_WORDS.get(argument.name) or plain_word(argument)
+
+    return sample(spec, word, repeats=repeats)
+
+
+def _lines_of(spec: CommandSpec, size: Size) -> list[list[str]] | None:
     """The words of each request, if they are written down."""
-    if arguments is None and spec.name in ROUNDS:
+    if spec.name in ROUNDS:
         return [shlex.split(line) for line in ROUNDS[spec.name].split(";")]
 
-    arguments = CALLS.get(spec.name) if arguments is None else arguments
+    arguments = CALLS.get(spec.name)
+    if size is not SMALL:
+        arguments = LARGE_CALLS.get(spec.name, arguments)
     return None if arguments is None else [[*spec.name.split("|"), *shlex.split(arguments)]]

@@ -1,8 +1,9 @@
 """A blocking connection for what benchmarks do aside from the load: set up, ask how far, take a full sync."""
 
 import socket
+import struct
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, Self, override
 
 from client.resp import encode_command
 from client.topology import parse_fields
@@ -11,6 +12,8 @@ REPLY_S: Final = 60.0
 MARK_BYTES: Final = 40  # of the mark that ends a snapshot of unknown length
 PIECE_BYTES: Final = 1 << 20
 SCANNED_TOGETHER: Final = 1_000
+# Of memcached's binary protocol: magic, opcode, the lengths of key and extras, status, the body's length.
+PACKET_HEAD: Final = struct.Struct("!BBHBxHI12x")
 
 
 class CommandRefused(Exception):
@@ -25,7 +28,7 @@ class Client:
         self._socket = socket.create_connection(("127.0.0.1", to), REPLY_S) if isinstance(to, int) else to
         self._replies = self._socket.makefile("rb")
 
-    def __enter__(self) -> Client:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -68,7 +71,7 @@ class Client:
             return None if size < 0 else self._replies.read(size + 2)[:-2]
         if line[:1] == b"-" or not line:
             raise CommandRefused(line[1:].decode("utf-8", "replace").strip() or "the connection ended")
-        if line[:1] in (b"*", b"%"):
+        if line[:1] in (b"*", b"~", b"%"):
             for _ in range(int(line[1:]) * (2 if line[:1] == b"%" else 1)):
                 self._reply()
         return line.strip()
@@ -119,3 +122,25 @@ class Client:
     def close(self) -> None:
         self._replies.close()
         self._socket.close()
+
+
+class MemcachedClient(Client):
+    """For memcached's protocols. A reply of several lines comes as its last, a packet as its body."""
+
+    @override
+    def _reply(self) -> bytes:
+        if self._replies.peek(1).startswith(b"\x81"):
+            *_, status, body_bytes = PACKET_HEAD.unpack(self._replies.read(PACKET_HEAD.size))
+            body = self._replies.read(body_bytes)
+            if status:
+                raise CommandRefused(body.decode("utf-8", "replace"))
+            return body
+
+        while (line := self._replies.readline()).startswith((b"VALUE ", b"STAT ")):
+            if line.startswith(b"VALUE "):
+                self._replies.read(int(line.split()[3]) + 2)
+        if line.startswith(b"VA "):
+            self._replies.read(int(line.split()[1]) + 2)
+        if not line or b"ERROR" in line:
+            raise CommandRefused(line.decode("utf-8", "replace").strip() or "the connection ended")
+        return line.strip()

@@ -29,28 +29,35 @@ def plain_word(argument: Argument) -> bytes:
 
 
 def sample(
-    spec: CommandSpec, word: Callable[[Argument], bytes] = plain_word, *, options: bool = False
+    spec: CommandSpec,
+    word: Callable[[Argument], bytes] = plain_word,
+    *,
+    options: bool = False,
+    repeats: Callable[[Argument], int] = lambda _argument: 1,
 ) -> list[bytes]:
     """The words of a call.
 
     Args:
         word: what stands for an argument.
         options: with every option, of alternatives the first; else with none.
+        repeats: how often an argument stands that may be repeated.
     """
-    return [*spec.name.encode().split(b"|"), *_sequence(parse(spec.arguments), word, options)]
 
+    def sequence(arguments: Sequence[Argument]) -> Iterator[bytes]:
+        for argument in arguments:
+            if argument.optional and not options:
+                continue
+            for number in range(repeats(argument) if argument.multiple else 1):
+                if argument.token and (number == 0 or argument.multiple_token):
+                    yield argument.token.encode()
+                yield from values(argument)
 
-def _sequence(
-    arguments: Sequence[Argument], word: Callable[[Argument], bytes], options: bool
-) -> Iterator[bytes]:
-    for argument in arguments:
-        if argument.optional and not options:
-            continue
-        if argument.token:
-            yield argument.token.encode()
+    def values(argument: Argument) -> Iterator[bytes]:
         if argument.kind == "oneof":
-            yield from _sequence(argument.children[:1], word, options)
+            yield from sequence(argument.children[:1])
         elif argument.kind == "block":
-            yield from _sequence(argument.children, word, options)
+            yield from sequence(argument.children)
         elif argument.kind != "pure-token":
             yield word(argument)
+
+    return [*spec.name.encode().split(b"|"), *sequence(parse(spec.arguments))]

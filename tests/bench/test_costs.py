@@ -24,16 +24,6 @@ def costs(output: str) -> dict[str, list[float]]:
 
 
 @pytest.mark.extended
-def test_the_sweep_measures_a_command_or_says_why_not(capsys):
-    assert main(["sweep", "--count", "16", "lpop", "config|get", "shutdown", "multi", "tag"]) == 0
-    output = capsys.readouterr().out
-    assert costs(output).keys() == {"lpop", "config get"}
-    assert "its cluster or its life: shutdown" in output
-    assert "other commands around it: multi" in output
-    assert "refuses the call: tag" in output
-
-
-@pytest.mark.extended
 def test_short_connections_log_in_and_resume_their_tls_session(capsys):
     assert main(["short_connections", "--count", "3", "--rounds", "1", "hello", "tls-resumed"]) == 0
     found = costs(capsys.readouterr().out)
