@@ -90,33 +90,21 @@ BENCHMARKS: Final = {
         about_s=600,
         is_optional=True,
     ),
-    "backup": Benchmark("write latency during a backup", "bench.backup"),
     "catch_up": Benchmark("a new replica beside clients that write faster than it reads", "bench.catch_up"),
     "cluster_size": Benchmark("start-up time and idle cost, by number of shards", "bench.cluster_size"),
-    "compaction": Benchmark("resident memory under drifting value sizes and deletions", "bench.compaction"),
     "compression": Benchmark("keys held, hits and CPU time with value-compression", "bench.compression"),
-    "connection_storm": Benchmark(
-        "latency while thousands of clients connect by TLS", "bench.connection_storm"
-    ),
     "crowds": Benchmark(
         "thousands of workers or subscribers through a failover", "tests.cluster.crowd_figures"
     ),
-    "endpoint": Benchmark("the primary endpoint's share of a node's requests, and why", "bench.endpoint"),
     "fairness": Benchmark("the longest wait of one client beside a greedy one", "bench.fairness"),
-    "follow": Benchmark("moving in under load, and a second region behind a slow link", "bench.follow"),
     "forecast": Benchmark("INFO hitratio against real runs at half and twice the memory", "bench.forecast"),
     "graph_restart": Benchmark("CPU time to restart with an HNSW index", "bench.graph_restart"),
     "growth": Benchmark("the costs that grow with keys, clients or shards, and not in Redis", "bench.growth"),
     "instructions": Benchmark("machine instructions of GET, SET and an evicting SET", "bench.instructions"),
-    "interpreters": Benchmark(
-        "long scripts beside redis-server, and Lua beside LuaJIT", "bench.interpreters"
-    ),
-    "json_documents": Benchmark("CPU time and memory of JSON documents", "bench.json_documents"),
     "kubernetes": Benchmark(
         "write outages of rollouts, drains and a zone failure", "tests.kubernetes.figures"
     ),
     "largest": Benchmark("250 and 500 shards in the simulator, and their voters' load", "bench.largest"),
-    "log": Benchmark("write cost and load time of the append-only log", "bench.log"),
     "losing": Benchmark(
         "latency while ten million members are deleted, expired or replaced", "bench.large_deletes"
     ),
@@ -125,7 +113,6 @@ BENCHMARKS: Final = {
         "peak memory with stalled clients, and survival in a cgroup", "bench.memory_limit"
     ),
     "namespaces": Benchmark("a flood beside Celery, and what namespaces cost", "bench.namespaces"),
-    "patterns": Benchmark("the examples, tags and the console", "bench.patterns"),
     "stalls": Benchmark(
         "how long each command's long requests delay the lease", "tests.cluster.stall_figures"
     ),

@@ -9,7 +9,7 @@ from bench import registry
 from bench.registry import BENCHMARKS, main
 
 # `python -m` runs these too, but they measure nothing, or only on behalf of another module.
-NO_BENCHMARKS = {"newcomers", "results", "results_page", "timing"}
+NO_BENCHMARKS = {"results", "results_page", "timing"}
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)
