@@ -87,10 +87,10 @@ type ProxyRule = Literal[
     "named_slot",  # forwarded to the owner of the slot in its first argument
     "cursor",  # forwarded to the owner of the slot at which its cursor goes on
     "written_shards",  # waits at the shards to which the client has written
-    "multi",  # the proxy queues what follows
     "exec",  # the queued commands go to their node in one piece
     "watch",  # takes a node connection until the transaction ends
     "select",  # moves the client to the node connections of that database
+    "caching",  # goes to the node of the next command, together with that
     "connection",  # reads or changes what node connections remember: router/proxy/connection_commands.py
     "subscription",  # router/proxy/pubsub.py
     "snapshot",  # for redis-cli --rdb: router/dump/sync.py
@@ -149,6 +149,9 @@ INTERNAL_FLAGS: Final = frozenset(
         "members_only",  # members send it to each other; it is `admin` or in the category `dangerous`
         "wraps_request",  # it needs a login but no permission, because the request inside it is admitted
         "on_router",  # it has no keys and a router runs it itself
+        # The proxy answers it without waiting for the client's earlier requests. Neither changes the other's
+        # reply, and it replies at once.
+        "overtakes",
         "while_halted",  # it touches no data, so it runs while another client's long request is halted
         "while_subscribed",  # a RESP2 subscriber may send it
         "while_paused",  # no pause holds it

@@ -316,7 +316,7 @@ COMMANDS = (
             _client(
                 "client|caching", 3, _MINE,
                 handler=caching, since="6.0.0", arguments="mode=(YES | NO)",
-                proxy="connection", console="terminal",
+                proxy="caching", console="terminal",
                 summary="Makes the next command an exception to how keys are tracked.",
             ),
             _client(

@@ -272,6 +272,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"withdraws_pops"] = 1  # and its LENT
         greeting[b"keeps_replies"] = 1  # and its CAUGHT, and a token in LENT
         greeting[b"fences_messages"] = 1  # so a message may follow a write that is not answered yet
+        greeting[b"fences_transactions"] = 1  # so a request may follow a transaction that is not answered yet
         greeting[b"tracks_names"] = 1  # so a tracked connection may change its database
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py
@@ -314,14 +315,14 @@ _connection = partial(command, group="connection", categories="connection")
 COMMANDS = (
     _connection(
         "ping", -1, "fast",
-        internal_flags="while_halted while_subscribed",
+        internal_flags="while_halted while_subscribed overtakes",
         since="1.0.0", arguments="[message:string]",
         tips="request_policy:all_shards response_policy:all_succeeded",
         summary="Returns PONG, or the message.",
     ),
     _connection(
         "echo", 2, "fast loading stale",
-        internal_flags="while_halted",
+        internal_flags="while_halted overtakes",
         since="1.0.0", arguments="message:string",
         summary="Returns the message.",
     ),

@@ -11,9 +11,9 @@ _transaction = partial(command, group="transactions", categories="transaction")
 COMMANDS = (
     _transaction(
         "multi", 1, "noscript loading stale fast allow_busy",
-        internal_flags="while_halted not_queued",
+        internal_flags="while_halted not_queued overtakes",
         since="1.2.0",
-        proxy="multi", console="terminal",
+        console="terminal",
         summary="Begins a transaction: what follows is queued.",
     ),
     _transaction(
@@ -38,7 +38,7 @@ COMMANDS = (
     ),
     _transaction(
         "unwatch", 1, "noscript loading stale fast allow_busy",
-        internal_flags="while_halted",
+        internal_flags="while_halted overtakes",
         since="2.2.0",
         console="terminal",
         summary="Forgets all watched keys.",

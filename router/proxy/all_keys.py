@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from node.commands import find_command
 from router.proxy.attempts import Attempts
-from router.proxy.fan_out import Join, first_error
+from router.proxy.fan_out import Join, all_succeeded, first_error
 from router.proxy.retries import Broken
 
 if TYPE_CHECKING:
+    from node.engine.proxy.forwarding import Client
     from router.proxy.node_connections import NodeConnections
     from router.proxy.request import FirstReply
     from router.proxy.retries import Retries
@@ -44,6 +45,22 @@ def uses_all_keys(words: Sequence[bytes]) -> bool:
     """Whether this command for all primaries reads or deletes the keys of whole databases."""
     spec = find_command(words)
     return spec is not None and "keyspace" in spec.categories
+
+
+def gather(join: Join, client: Client, words: list[bytes]) -> bool:
+    """The gatherer of a read of all keys. While slots move, it leaves the reply to `ask`."""
+    links: NodeConnections = client.pool.links
+    if links.identity.whole:
+        return client.gather((client.home,), all_succeeded)
+
+    def join_if_settled(answers: list[bytes]) -> bytes | None:
+        holdings = tuple(sorted(answers[::3]))
+        has_moved = answers[::3] != answers[2::3] or _move_by_key(holdings)
+        return None if has_moved or not _are_settled(holdings, links.routes.ranges) else join(answers[1::3])
+
+    slots = links.routes.shard_slots
+    request = ASK_SLOTS + encode_command(*words) + ASK_SLOTS
+    return bool(slots) and client.gather(slots, join_if_settled, request, 3)
 
 
 async def ask(retries: Retries, links: NodeConnections, request: bytes, join: Join, is_flush: bool) -> bytes:

@@ -18,7 +18,6 @@ from node.cluster.time_limits import DIAL_S
 from node.commands import commands_by_name
 from node.context import process_of
 from node.engine.proxy.forwarding import Client
-from node.engine.scripts.shard_scripts import KEPT
 from node.engine.sockets.pump import Pump
 from node.engine.structures.whole_databases import home_of
 from node.removed import as_member
@@ -33,7 +32,7 @@ from router.proxy.identity import Identity
 from router.proxy.node_connections import LoginRefused, NodeConnections, send_and_wait
 from router.proxy.request import FirstReply, Request, run_here
 from router.proxy.retries import Retries, gather
-from router.proxy.scripts import Script, Scripts
+from router.proxy.scripts import Scripts
 from router.proxy.server_config import followed_conf, rewrite_conf, stand_alone_config
 from router.siblings.clients import tell_siblings
 from router.siblings.links import SiblingLinks, raise_if_silent
@@ -99,15 +98,17 @@ class AllPrimaries:
     ) -> bytes:
         """A subcommand of SCRIPT, and what it means for the router's copies."""
         scripts: Scripts = links.pool.scripts
-        if name in ("script|exists", "script|show"):
+        request = encode_command(*words)
+        if name == "script|exists":
+            return await self.ask_all(links, request, partial(scripts.join_exists, words[2:]), first)
+        if name == "script|load":
+            join = partial(scripts.join_loads, words[2], scripts.flush_count)
+            return await self.ask_all(links, request, join, first)
+        if name == "script|show":
             scripts.doubt(words[2:])
-        flush_count = scripts.flush_count
-        reply = await self._ask_everybody(links, words, first)
 
-        was_loaded = name == "script|load" and reply.startswith(b"$")
-        if was_loaded and flush_count == scripts.flush_count:
-            scripts.add(reply.split()[1], Script(words[2], KEPT))
-        elif name == "script|flush" and reply.startswith(b"+"):
+        reply = await self._ask_everybody(links, words, first)
+        if name == "script|flush" and reply.startswith(b"+"):
             await gather([partial(self._flush_scripts_at, links, each) for each in links.routes.slotless])
             scripts.flush()
         return reply

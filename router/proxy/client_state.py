@@ -232,7 +232,7 @@ class ClientStates:
 
     def remember_step(self, before: Pool, step: object, after: Pool) -> None:
         """Saves the next client that makes this change the search for its pool. See Pool.successors."""
-        if not (before.tracks or after.tracks or self._monitors):  # no monitor sees a compiled SELECT
+        if not (before.tracks or after.tracks):
             before.successors[step] = after
 
     def forget_steps(self) -> None:
@@ -455,7 +455,6 @@ class ClientStates:
         self._stop_monitor(client)
         self._monitors[client] = Monitor(client, self._links_to_listen(client), self._pump, self.silent)
         self.subscribers.note_listening(client)
-        self.forget_steps()
         try:
             return await self._monitors[client].begin(self._timeout_ms())
         except BaseException:
@@ -544,6 +543,7 @@ def _describe(pool: Pool, identity: Identity) -> None:
     """Tells the compiled path what it must know of the identity."""
     pool.layout = identity.layout
     pool.tracks = bool(identity.owner)
+    pool.leads = client_tracking.leads_of(identity)
     pool.uses_hot = identity.may_read_stale
     pool.database = 0 if identity.whole else identity.database
     pool.prefix = prefix_of(identity.database) if identity.whole else b""

@@ -122,11 +122,16 @@ def lead_of(identity: Identity, mode: bytes) -> bytes:
     Raises:
         CommandError: the client's tracking mode does not allow this `mode`.
     """
+    leads = leads_of(identity)
+    allow_caching(mode, tracked=bool(identity.tracking), opt_in=b"yes" in leads, opt_out=b"no" in leads)
+    return leads[mode.lower()]
+
+
+def leads_of(identity: Identity) -> dict[bytes, bytes]:
+    """The CLIENT CACHING commands that the client's tracking mode allows, by their argument."""
     options = {word.lower() for said in identity.tracking[-1:] for word in said}
-    allow_caching(
-        mode, tracked=bool(identity.tracking), opt_in=b"optin" in options, opt_out=b"optout" in options
-    )
-    return encode_command("CLIENT", "CACHING", mode)
+    modes = [mode for option, mode in ((b"optin", b"yes"), (b"optout", b"no")) if option in options]
+    return {mode: encode_command("CLIENT", "CACHING", mode.upper()) for mode in modes}
 
 
 def _opts_in(lead: bytes) -> bool:

@@ -16,17 +16,17 @@ if TYPE_CHECKING:
 
 # As in pipeline.pxd.
 OWN, ONE, VALUES, SUM, PAIRS, IN_PYTHON, MERGED, SCRIPT, REFUSED = range(9)
-MULTI, EXEC, WATCH, BLOCKING, SELECT = range(9, 14)
+AHEAD, EXEC, WATCH, BLOCKING, SELECT, CACHING = range(9, 15)
 
 # The compiled path hands the commands of all other rules to Python (`Proxy._ways`).
 ROUTINGS: Final[dict[ProxyRule, int]] = {
     "same_slot": ONE,
     "any_node": ONE,
-    "multi": MULTI,
     "exec": EXEC,
     "watch": WATCH,
     "blocking": BLOCKING,
     "select": SELECT,
+    "caching": CACHING,
     "script": SCRIPT,
     "split_values": VALUES,
     "split_sum": SUM,
@@ -54,7 +54,9 @@ def rule_of(spec: CommandSpec) -> ProxyRule | None:
 def routing_of(spec: CommandSpec) -> int:
     """What the compiled path does with a command."""
     rule = rule_of(spec)
-    return OWN if rule is None else ROUTINGS.get(rule, IN_PYTHON)
+    if rule is None:
+        return AHEAD if "overtakes" in spec.internal_flags else OWN
+    return ROUTINGS.get(rule, IN_PYTHON)
 
 
 def routings_of(registry: Registry, specs: Iterable[CommandSpec]) -> bytes:

@@ -20,7 +20,10 @@ SLOT_BITS: Final = 32  # SCAN's cursor has its slot above these
 
 def first_error(replies: Sequence[bytes]) -> bytes | None:
     """The first error among them."""
-    return next((reply for reply in replies if reply.startswith(b"-")), None)
+    for reply in replies:
+        if reply.startswith(b"-"):
+            return reply
+    return None
 
 
 def all_succeeded(replies: Sequence[bytes]) -> bytes:
@@ -66,6 +69,8 @@ def any_true(replies: Sequence[bytes]) -> bytes:
 
 
 def _by_position(choose: Callable[[Sequence[int]], int], replies: Sequence[bytes]) -> bytes:
+    if replies.count(replies[0]) == len(replies):
+        return replies[0]
     if error := first_error(replies):
         return error
     rows = [[int(line[1:]) for line in reply.split(b"\r\n")[1:-1]] for reply in replies]

@@ -40,7 +40,8 @@ def _is_answered_by_router(spec: CommandSpec) -> bool:
     """Whether a client's command reaches no node as it was sent. Those with keys always reach one."""
     if rule_of(spec) is None:
         return {"readonly", "write", "may_replicate"}.isdisjoint(spec.flags)
-    return spec.name == "info" or rule_of(spec) in ("as_one_server", "connection", "select", "subscription")
+    own_rules = ("as_one_server", "caching", "connection", "select", "subscription")
+    return spec.name == "info" or rule_of(spec) in own_rules
 
 
 ANSWERED_BY_ROUTER: Final = {

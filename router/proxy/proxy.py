@@ -119,7 +119,7 @@ import trio
 
 from client.inspection.crossslot import SPLITS
 from node.command_facts import ProxyRule
-from node.commands import all_commands, commands_by_name
+from node.commands import all_commands, commands_by_name, find_command
 from node.commands.arguments import shown
 from node.config.config import StartError
 from node.context import process_with
@@ -131,6 +131,7 @@ from node.engine.proxy.memcached_client import MemcachedClient
 from node.engine.proxy.pump import ProxyPump
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, CommandError, Failure
+from node.monitoring.slices import run_in_slices
 from node.network.boundary import boundary
 from node.network.endpoints import member_address
 from router.commands import SHOW_THE_ROLE
@@ -156,6 +157,7 @@ from router.proxy.confirmations import Confirmations, Doubtful, check_transactio
 from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
 from router.proxy.crossslot import CROSSSLOT, NOT_SPLIT, CrossSlotErrors
 from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
+from router.proxy.gatherers import gatherers
 from router.proxy.healed_cuts import HealedCuts
 from router.proxy.identity import Identity
 from router.proxy.late_replies import LateReplies
@@ -242,7 +244,7 @@ class Proxy:
         # The parts that reach the nodes.
         timeout_ms = partial(config.integer, "router-timeout-ms")
         self.outages = Outages(config)
-        self._retries = Retries(pump, self._begin_task, timeout_ms, self.outages)
+        self._retries = Retries(pump, self._begin_task, timeout_ms, self.outages, self._ask_anew)
         self._batches = Batches(config, self._retries)
         self.on_client: Callable[[Client], None] = lambda _: None
         self.hot = Hot()
@@ -289,6 +291,7 @@ class Proxy:
             None: self._monitoring.ping,  # the router's own table answers all other commands without a rule
             "all_primaries": ask_primaries,
             "blocking": self._dedicated.wait,
+            "caching": connection.reply,
             "connection": connection.reply,
             "cursor": partial(slot_commands.scan, self._retries),
             "exec": self._execute,
@@ -302,6 +305,7 @@ class Proxy:
             "watch": self._transactions.watch,
             "written_shards": self._confirmations.count_copies,
         }
+        self._gatherers = gatherers(self._scripts, has_dump=self._dump is not None)
         self._watch_hot_keys(shares_ports=siblings is not None)
 
     def _watch_hot_keys(self, *, shares_ports: bool) -> None:
@@ -385,6 +389,7 @@ class Proxy:
         pool = Pool(self._engine, self._routings)
         pool.on_retry = self._settle
         pool.handle_in_python = self._handle_in_python
+        pool.gatherers = self._gatherers
         pool.on_failed_attempt = self._take_over
         pool.needs_all_shards = needs_all_shards
         pool.closes_in_outage = self.outages.closes
@@ -541,7 +546,7 @@ class Proxy:
         elif name in CHANGES:
             self.states.changes.begin(client, hears_writes=any(word.lower() == b"bcast" for word in words))
             self._begin_task(self._change_state, client, name, words)
-        elif RULES[name] != "cursor" or not slot_commands.try_scan(client, self.states.of(client), words):
+        else:
             self._begin_task(self._answer, client, name, words)
 
     def _is_own(self, client: Client, name: str) -> bool:
@@ -648,6 +653,20 @@ class Proxy:
             client.finish(reply)
             if links.is_untracked:
                 links.forget_copies()
+
+    async def _ask_anew(self, client: Client, words: list[bytes]) -> bytes:
+        """The encoded reply to a command whose gathering has failed. Raises Broken."""
+        spec = find_command(words)
+        assert spec is not None
+        request = Request(client, self.states.of(client), spec.name, words)
+        try:
+            if RULES[spec.name] == "report":
+                return client.encoded(await run_in_slices(await self._monitoring.reply(request)))
+            return await self._ways[RULES[spec.name]](request)
+        except CommandError as error:
+            return b"-%b\r\n" % error.failure.text
+        except LoginRefused as error:
+            return error.reply
 
     async def _search(self, request: Request) -> bytes:
         return await search.forward(self._pump, *request, self._retries.timeout_ms())

@@ -75,6 +75,20 @@ def footprint_of(words: Words) -> Footprint:
     )
 
 
+def footprint_of_request(request: bytes) -> Footprint:
+    """The footprint of an encoded command or transaction, with or without CLIENT CACHING ahead of it."""
+    first, *others = islice(commands_of(request), 2)
+    if not others:
+        return footprint_of(first)
+
+    reads: set[bytes] = set()
+    changes: set[bytes] = set()
+    for each in map(footprint_of, commands_of(request)):
+        reads |= each.reads
+        changes |= each.changes
+    return Footprint(may_repeat(request), frozenset(reads), frozenset(changes))
+
+
 def _is_sure_reset(words: Words) -> bool:
     """Whether it is a SET that cannot fail for its options, and keeps nothing of the key."""
     match [word.upper() for word in (words[0], *words[3:])]:

@@ -23,14 +23,14 @@ import trio
 
 from client.resp import encode_command
 from node.commands import find_command
-from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
+from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, aborted_by
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pipeline import OUTCOME_UNKNOWN, after_loss
 from node.engine.requests.reply import LEASE_ENDED_MARK
 from node.network.boundary import boundary
 from router.proxy.attempts import WRITES_ELSEWHERE, Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
-from router.proxy.repeats import commands_of, footprint_of, may_repeat, unrepeatable
+from router.proxy.repeats import commands_of, footprint_of_request, may_repeat, unrepeatable
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.suspect_requests import NOT_RESENT, is_suspect, suspect_error
 from router.time_limits import PAUSES_MS
@@ -89,11 +89,18 @@ class Retries:
     Args:
         start: starts a task that may run as long as the router.
         timeout_ms: returns the current limit for a request, over all its attempts.
+        ask_anew: returns the encoded reply to a command whose gathering has failed, or raises Broken.
     """
 
     def __init__(
-        self, pump: ProxyPump, start: Callable[..., None], timeout_ms: Callable[[], int], outages: Outages
+        self,
+        pump: ProxyPump,
+        start: Callable[..., None],
+        timeout_ms: Callable[[], int],
+        outages: Outages,
+        ask_anew: Callable[[Client, list[bytes]], Awaitable[bytes]],
     ) -> None:
+        self._ask_anew = ask_anew
         self._outages = outages
         self._pump = pump
         self._start = start
@@ -331,11 +338,12 @@ class Retries:
         moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
         if _may_publish_behind_write(requests):  # their slots may have different owners now
             moving = {each.slot for each in requests}
+        alone = {each.number for each in requests if each.slot in moving or client.is_gathered(each.number)}
         for each in requests:
-            if each.slot in moving and not await self._resend_alone(client, links, each):
+            if each.number in alone and not await self._resend_alone(client, links, each):
                 return
 
-        requests = [each for each in requests if each.slot not in moving]
+        requests = [each for each in requests if each.number not in alone]
         has_just_broken = passed_ms <= PAUSES_MS[1] and any(each.why in BROKEN for each in requests)
         if requests and not has_just_broken:
             await attempts.pause()
@@ -362,11 +370,15 @@ class Retries:
 
     async def _resend_alone(self, client: Client, links: NodeConnections, each: Unanswered) -> bool:
         """Resends a request, and waits for its final reply. Returns whether the client is still there."""
-        request = each.request
-        if request.startswith(CACHING):  # it and ASKING would each apply to the other
-            request = encode_command(*list(commands_of(request))[1])
+        request = _without_lead(each.request)  # that and ASKING would each apply to the other
+        count = sum(1 for _ in commands_of(request))
         try:
-            reply = await self.ask(links, each.slot, request, after=each.why, since_ms=client.retry_ms)
+            if client.is_gathered(each.number):
+                reply = await self._ask_anew(client, next(commands_of(request)))
+            else:
+                reply = await self.ask(
+                    links, each.slot, request, count, after=each.why, since_ms=client.retry_ms
+                )
         except Broken:
             self._pump.give_up(client, NODE_BROKE)
             return False
@@ -458,7 +470,7 @@ def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:
     numbers = []
     footprints = []
     for each in requests:
-        footprint = footprint_of(list(commands_of(each.request))[-1])
+        footprint = footprint_of_request(each.request)
         if each.was_executed and refused_changes.isdisjoint(footprint.keys):
             final.add(each.number)
         if each.is_lost or each.was_executed:
@@ -530,9 +542,15 @@ async def backend_at(links: NodeConnections, address: Address) -> Backend | None
 def with_asking(links: NodeConnections, request: bytes) -> bytes:
     """Puts ASKING ahead of the request. A CLIENT CACHING would use it up, so another ASKING replaces that."""
     if request.startswith(CACHING):
-        request = ASKING + request.removeprefix(encode_command(*next(commands_of(request))))
+        request = ASKING + _without_lead(request)
         links.is_untracked = True
     return ASKING + request
+
+
+def _without_lead(request: bytes) -> bytes:
+    if not request.startswith(CACHING):
+        return request
+    return request.removeprefix(encode_command(*next(commands_of(request))))
 
 
 async def gather[T](asks: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
@@ -570,7 +588,7 @@ def final_reply(replies: Sequence[bytes]) -> bytes:
     if replies[-1].startswith(b"-EXECABORT "):
         for reply in replies[:-1]:
             if reply.startswith(b"-"):
-                return b"-EXECABORT Transaction discarded because of: " + reply[1:]
+                return aborted_by(reply)
     return replies[-1]
 
 

@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
 from node.engine.scripts.shard_scripts import EVALED, KEPT
+from router.proxy.fan_out import all_succeeded, any_true
 from router.proxy.proven_scripts import ProvenScripts
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from node.engine.proxy.backends import Backend
     from node.engine.proxy.forwarding import Client
@@ -109,6 +110,19 @@ class Scripts:
         if mark > self._flush_marks.setdefault(address, mark):
             self._flush_marks[address] = mark
             self.flush()
+
+    def join_exists(self, digests: Sequence[bytes], replies: Sequence[bytes]) -> bytes:
+        """The reply to SCRIPT EXISTS, given those of all primaries."""
+        if any(b":0" in each for each in replies):
+            self.doubt(digests)
+        return any_true(replies)
+
+    def join_loads(self, text: bytes, flush_count: int, replies: Sequence[bytes]) -> bytes:
+        """The reply to SCRIPT LOAD, given those of all primaries. `flush_count`: when they were asked."""
+        reply = all_succeeded(replies)
+        if reply.startswith(b"$") and flush_count == self.flush_count:
+            self.add(reply.split()[1], Script(text, KEPT))
+        return reply
 
     def on_missing(self, request: bytes) -> None:
         """A node has answered this encoded request with NOSCRIPT."""

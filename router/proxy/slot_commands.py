@@ -52,26 +52,20 @@ class _ScanStep(NamedTuple):
     convert: Callable[[bytes], bytes]
 
 
-def try_scan(client: Client, links: NodeConnections, words: list[bytes]) -> bool:
-    """Sends a SCAN without a task, which would cost several times as much. If not, `scan` must do it."""
-    step = None if links.identity.owner else _scan_step(links, words)
-    if step is None:
-        return False
-    backend = links.pool.bypass(step.slot) or links.pool.backend(step.slot)
-    return backend is not None and client.attempt_read(backend, words, step.request, step.convert)
+def gather_scan(client: Client, words: list[bytes]) -> bool:
+    """The gatherer of SCAN."""
+    step = _scan_step(client.pool.links, words)
+    return step is not None and client.gather(
+        (step.slot,), lambda replies: step.convert(*replies), step.request
+    )
 
 
 async def scan(retries: Retries, request: Request) -> bytes:
     """One SCAN, at the owner of the cursor's slot. Raises CommandError for an invalid cursor."""
-    first = request.client.take_attempt()
     step = _scan_step(request.links, request.words)
     if step is None:
         raise CommandError("ERR invalid cursor")
-
-    tried = [] if first is None else first.replies
-    since_ms = 0 if first is None else first.sent_ms
-    reply = await retries.ask(request.links, step.slot, step.request, since_ms=since_ms, tried=tried)
-    return step.convert(reply)
+    return step.convert(await retries.ask(request.links, step.slot, step.request))
 
 
 def _scan_step(links: NodeConnections, words: list[bytes]) -> _ScanStep | None:

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from io import BytesIO
 from typing import TYPE_CHECKING, Final
 
-from client.resp import encode_array, encode_bulk, encode_command
+from client.resp import encode_array, encode_command
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNSENT, Backend
 from node.engine.proxy.borrowed import NodeWatch
-from node.engine.requests.reply import CommandError, Reply, Verbatim
+from node.engine.requests.reply import CommandError
 from node.engine.requests.steps import at_once
 from router.proxy.attempts import Attempts, timed_out
 from router.proxy.batches import items_of
@@ -142,18 +142,18 @@ class Transactions:
                 raise CommandError(CROSSSLOT)
 
             request, count = _encoded(client, queued, links.identity)
-            tried = [] if first is None else first.replies
-            since_ms = 0 if first is None else first.sent_ms
             for words in filter(is_call, queued if first is None else ()):
                 links.pool.scripts.proven.note_sent(words, client.engine.monotonic_now_ms)
 
             if watch is not None:
-                tried = tried or await self._send_watched(links, watch, queued, request, count)
+                tried = (
+                    first.replies if first else await self._send_watched(links, watch, queued, request, count)
+                )
                 slot = watch.slot
                 reply = _watched_reply(client, links, watch, request, tried)
             else:
                 slot = max(slot, 0)
-                reply = await self._retries.ask(links, slot, request, count, tried=tried, since_ms=since_ms)
+                reply = await self._retries.ask(links, slot, request, count)
 
             _note_successes(links, queued, reply)
             reply = await self._complete(client, links, slot, queued, reply)
@@ -198,7 +198,7 @@ class Transactions:
                     if name == "info"
                     else run_here(client, queued[at])
                 )
-                replies[at] = _encoded_description(own, client.resp)
+                replies[at] = client.encoded(own)
         return encode_array(replies)
 
     async def _send_watched(
@@ -230,20 +230,6 @@ def _note_successes(links: NodeConnections, queued: Queued, reply: bytes) -> Non
         for words, item in zip(queued, items_of(reply), strict=True):
             if is_call(words) and not item.startswith(b"-"):
                 links.pool.scripts.proven.note_success(words)
-
-
-def _encoded_description(reply: Reply, resp: int) -> bytes:
-    match reply:
-        case Verbatim() if resp != 2:
-            return b"=" + encode_bulk(b"%b:%b" % (reply.format, reply.data))[1:]
-        case Verbatim():
-            return encode_bulk(reply.data)
-        case bytes():
-            return encode_bulk(reply)
-        case int():
-            return b":%d\r\n" % reply
-    assert reply is None, reply
-    return b"$-1\r\n" if resp == 2 else b"_\r\n"
 
 
 def _encoded(client: Client, queued: Queued, identity: Identity) -> tuple[bytes, int]:

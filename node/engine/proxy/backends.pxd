@@ -56,6 +56,9 @@ cdef class Backend(Session):
     cdef bint is_wanted  # another client waits for a lane, so the holder must let this one become idle
     cdef readonly bint fences  # the node fences the slots of refused requests, and sends notices (requests/routers.pyx)
     cdef public bint fences_messages  # after a refusal, it also refuses what may publish. Nodes of 0.10 do not
+    cdef public bint fences_transactions  # a refused EXEC fences its slot. Nodes of 0.12 do not
+    cdef bytes lead_error  # the first error, or refusal, among the replies that were discarded ahead of one request
+    cdef int64_t lead_error_end  # the `end_bytes` of that request
     cdef uint64_t resumed_at  # the position of the last RESUME in `pending`
     cdef int64_t last_clients[2]  # the ids of the clients that got the last reply, and the one before it
 
@@ -64,8 +67,11 @@ cdef class Backend(Session):
     cdef int put(self, object who, uint64_t number, bint calls, Span request, Value *value=*, Py_ssize_t value_at=*) except -1
     # Queues `count` requests in one piece.
     cdef int put_together(self, object who, uint64_t number, bint calls, Span requests, Py_ssize_t count) except -1
+    # Queues a client's request that begins with `lead_count` commands whose replies are discarded.
+    cdef int put_led(self, Requester who, uint64_t number, Span request, Py_ssize_t lead_count, Value *value, Py_ssize_t value_at) except -1
     cdef int drop(self, str reason) except -1
     cdef int _on_reply(self, Span reply) except -1
+    cdef int _on_error(self, Span *reply) except -1
     cdef int _on_notice(self, bytes notice) except -1
     cdef int _grow(self) except -1
 
@@ -81,6 +87,7 @@ cdef class Pool:
     cdef public bint tracks  # it belongs to one client with CLIENT TRACKING
     cdef public bint was_entered  # a client has come since Python last reset this
     cdef readonly dict successors  # the pool to which a change has led: by SELECT's argument, or by a key of Python's
+    cdef public dict leads  # by the argument of a CLIENT CACHING that its tracking mode allows: that command, encoded
     cdef list backends  # by owner, as in Engine.slot_owner: a Backend, or None
     cdef list readers  # like `backends`, for read-only requests; None: use `backends`
     cdef list bypasses  # like `backends`, for reads that must not wait behind throttled writes; None: no node has one
@@ -97,6 +104,7 @@ cdef class Pool:
     cdef public object state_of  # callable(client): what node connections remember for it
     cdef public object on_retry  # callable(client): all requests that the client must resend are known
     cdef public object handle_in_python  # callable(client, name, words): answers with Client.finish
+    cdef public dict gatherers  # by command name: callable(client, words), which tries Client.gather (gathering.pyx)
     cdef public object on_failed_attempt  # the same, for a command whose first attempt was compiled: see Client.take_attempt
     cdef public object needs_all_shards  # callable(words): whether one shard could run only a part of the command
     cdef public object closes_in_outage  # callable(client, encoded error): whether it is closed in place of that reply; or None

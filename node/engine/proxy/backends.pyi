@@ -13,12 +13,15 @@ UNKNOWN: bytes
 SILENT: bytes
 CRASH_NOTE: str
 
+def aborted_by(error: bytes) -> bytes: ...
+
 class Backend(Session):
     """A connection to a node, either shared or dedicated to one client. See backends.pyx."""
 
     heard_ms: int
     fences: bool
     fences_messages: bool
+    fences_transactions: bool
     is_stuck: bool
     is_ahead_of_socket: bool
     token: str
@@ -53,6 +56,7 @@ class Pool:
     tracks: bool
     was_entered: bool
     successors: dict[object, Pool]
+    leads: dict[bytes, bytes]
     idle: list[list[Backend]]
     helpers: list[list[Backend | None]]
     unavailable_reasons: list[bytes | None]
@@ -66,6 +70,7 @@ class Pool:
     state_of: Callable[[Client], object] | None
     on_retry: Callable[[Client], None]
     handle_in_python: Callable[[Client, str, list[bytes]], None]
+    gatherers: dict[str, Callable[[Client, list[bytes]], bool]]
     on_failed_attempt: Callable[[Client, str, list[bytes]], None]
     needs_all_shards: Callable[[list[bytes], bool], bool] | None
     closes_in_outage: Callable[[Any, bytes], bool] | None

@@ -41,6 +41,15 @@ CRASH_NOTE = "crash"  # in Session.notes: the node has crashed in a request of t
 cdef bytes RESUME = b"*3\r\n$5\r\nHELLO\r\n$6\r\nROUTER\r\n$6\r\nRESUME\r\n"
 
 
+cpdef bytes aborted_by(bytes error):
+    """The reply to EXEC if a node has given this error for a command to which the router has answered QUEUED."""
+    return b"-EXECABORT Transaction discarded because of: " + error[1:]
+
+
+cdef inline Span _span(bytes text) noexcept:
+    return span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
+
+
 cdef int _pin(Backend backend, Value *value, Py_ssize_t at_bytes) except -1:
     cdef Pin pin
     if backend.pin_at * 2 >= backend.pins.used_bytes:  # a busy connection may never have sent them all
@@ -92,7 +101,7 @@ cdef class Backend(Session):
         """Lifts the node's fences. The first call turns fences and notices on, so the node must know them."""
         self.fences = True
         self.resumed_at = self.next
-        self.put(None, 0, False, span_of(PyBytes_AS_STRING(RESUME), PyBytes_GET_SIZE(RESUME)))
+        self.put(None, 0, False, _span(RESUME))
         if self.pool is not None:
             self.pool.version += 1  # each client now awaits its replies, one of which may be a refusal
 
@@ -161,10 +170,17 @@ cdef class Backend(Session):
     cdef int put_together(self, object who, uint64_t number, bint calls, Span requests, Py_ssize_t count) except -1:
         while self.next - self.first + <uint64_t> count > self.room:  # allocate first, so that each reply has its place
             self._grow()
-        self.put(who, number, calls, requests)
-        for _ in range(count - 1):
-            self.put(who, number, calls, span_of(NULL, 0))
+        for _ in range(count):
+            self.put(who, number, calls, requests)
+            requests.len_bytes = 0
         return 0
+
+    cdef int put_led(self, Requester who, uint64_t number, Span request, Py_ssize_t lead_count, Value *value, Py_ssize_t value_at) except -1:
+        while self.next - self.first + <uint64_t> lead_count >= self.room:
+            self._grow()
+        self.put(None, 0, False, request, value, value_at)
+        self.put_together(None, 0, False, span_of(NULL, 0), lead_count - 1)
+        return self.put(who, number, False, span_of(NULL, 0))
 
     cdef int _grow(self) except -1:
         cdef uint64_t room = self.room * 2 if self.room else 8
@@ -187,7 +203,7 @@ cdef class Backend(Session):
             replies: the number of replies to expect.
             client_id: the client for which they are sent, if any.
         """
-        self.put_together(done, client_id, True, span_of(PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request)), replies)
+        self.put_together(done, client_id, True, _span(request), replies)
 
     def say(self, bytes request not None):
         """Sends a request that has no ordinary reply, such as SUBSCRIBE."""
@@ -265,7 +281,6 @@ cdef class Backend(Session):
         cdef PendingRequest *pending
         cdef PendingRequest taken
         if reply.at[0] == 62 and self.pool is not None and begins(reply, NO_LEASE_NOTICE, len(NO_LEASE_NOTICE)):
-            self.engine.python_calls += 1
             self.mark_stuck()
             self.pool.on_no_lease(self)
             return 0  # the timeout goes on
@@ -279,7 +294,6 @@ cdef class Backend(Session):
                 self._on_audit_notice(span_bytes(reply))
             elif self.fences and begins(reply, THROTTLE_NOTICE, len(THROTTLE_NOTICE)):
                 if self.pool is not None:
-                    self.engine.python_calls += 1
                     self.pool.on_throttle_notice(self)
             elif self.fences and begins(reply, FLUSH_NOTICE, len(FLUSH_NOTICE)):
                 if self.pool is not None:
@@ -289,14 +303,13 @@ cdef class Backend(Session):
                 self.closing = True  # the node waits for that
                 self.close_reason = "its node has crashed"
             elif self.on_push is not None:
-                self.engine.python_calls += 1
                 self.on_push(span_bytes(reply))
             elif reply.at[0] != 62:
                 self.closing = True
                 self.close_reason = "it sent a reply without a request"
             return 0
-        if is_refusal_reply(reply) and self.fences and self.first > self.resumed_at:
-            self.resume()
+        if reply.at[0] == 45:
+            self._on_error(&reply)
         pending = &self.pending[self.first & (self.room - 1)]
         taken = pending[0]
         pending.who = NULL
@@ -310,11 +323,29 @@ cdef class Backend(Session):
         Py_DECREF(who)
         if taken.calls:
             self.last_clients[0] = <int64_t> taken.number
-            self.engine.python_calls += 1
             who(span_bytes(reply))
             return 0
         self.last_clients[0] = (<Requester> who).id
         return (<Requester> who).answered(taken.number, reply)
+
+    cdef int _on_error(self, Span *reply) except -1:
+        """Lifts the fences after a refusal. Replaces the reply to an aborted EXEC with its cause, which came for an earlier command."""
+        cdef bint is_refused = is_refusal_reply(reply[0])
+        if is_refused and self.fences and self.first > self.resumed_at:
+            self.resume()
+
+        cdef PendingRequest *pending = &self.pending[self.first & (self.room - 1)]
+        cdef bint follows_error = self.lead_error is not None and self.lead_error_end == pending.end_bytes
+        cdef bint follows_refusal = follows_error and is_refusal_reply(_span(self.lead_error))
+        if pending.who == NULL:
+            if not follows_error or (is_refused and not follows_refusal):
+                self.lead_error = span_bytes(reply[0])
+                self.lead_error_end = pending.end_bytes
+        elif follows_error and begins(reply[0], b"-EXECABORT ", 11):
+            if not follows_refusal:
+                self.lead_error = aborted_by(self.lead_error)
+            reply[0] = _span(self.lead_error)
+        return 0
 
     cdef int _on_notice(self, bytes notice) except -1:
         """Tells the node which client sent the request that it has logged."""
@@ -325,7 +356,7 @@ cdef class Backend(Session):
             return 0
         words = (b"HELLO", b"ROUTER", b"CLIENT", token, client.address.encode("utf-8", "surrogateescape"), client.name)
         request = b"*6\r\n" + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
-        return self.put(None, 0, False, span_of(PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request)))
+        return self.put(None, 0, False, _span(request))
 
     def _on_audit_notice(self, bytes notice):
         """Logs what the last request's script or transaction has run, with the client's address."""
@@ -381,8 +412,11 @@ cdef class Pool:
         """
         self.engine = engine
         self.routings = routings
+        self.version = 1
         self.prefix = b""
         self.successors = {}
+        self.leads = {}
+        self.gatherers = {}
         self.backends = []
         self.idle = []
         self.helpers = []

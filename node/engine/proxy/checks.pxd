@@ -5,4 +5,4 @@ from node.engine.requests.registry cimport Command
 cdef int slot_of_keys(Pipeline client, Command command) except -3
 cdef bint may_write(Command command) except -1
 cdef bytes refusal_of(Pipeline client, Command command, bint queued)
-cdef bint may_read_cached(Pipeline client, Command command) except -1
+cdef bint is_permitted(Pipeline client, Command command) except -1

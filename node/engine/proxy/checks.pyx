@@ -47,8 +47,8 @@ cdef bytes refusal_of(Pipeline client, Command command, bint queued):
     return refusal
 
 
-# No node checks a read that the router's cache answers. If this check fails, the node gets the request and decides.
-cdef bint may_read_cached(Pipeline client, Command command) except -1:
+# Whether `refusal_of` is sure to find nothing. Unlike that, it logs no denial.
+cdef bint is_permitted(Pipeline client, Command command) except -1:
     cdef Span *words = client.argv
     cdef bint permitted
     if not client.user.limited:

@@ -1,4 +1,4 @@
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TypeGuard
 
 from node.engine.proxy.pipeline import Pipeline
@@ -17,6 +17,13 @@ class Client(Pipeline):
     def set_transaction_slots(self, slots: set[int]) -> None: ...
     @property
     def has_request_under_way(self) -> bool: ...
+    def gather(
+        self,
+        slots: Sequence[int],
+        join: Callable[[list[bytes]], bytes | None],
+        request: bytes | Sequence[bytes] | None = None,
+        reply_count: int = 1,
+    ) -> bool: ...
     def finish(self, reply: bytes) -> None: ...
 
 def is_plain(session: object) -> bool: ...

@@ -8,6 +8,8 @@
     what may publish        publishing.pyx keeps it behind the client's earlier writes
     a blocking command      blocking_commands.pyx
     SELECT                  leads to the pool that Python found for it the last time
+    CLIENT CACHING          is sent with the next request
+    DBSIZE, SCAN and so on  gathering.pyx
     PING, AUTH and so on    the router's own command table
     any other               Pool.handle_in_python
 
@@ -23,17 +25,20 @@ from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.proxy.backends cimport Pool
 from node.engine.proxy.blocking_commands cimport can_block, try_blocking
-from node.engine.proxy.checks cimport may_write, refusal_of, slot_of_keys
+from node.engine.proxy.checks cimport is_permitted, may_write, refusal_of, slot_of_keys
 from node.engine.proxy.departures cimport Departures, may_be_held
+from node.engine.proxy.gathering cimport gather, try_gatherer
 from node.engine.proxy.hot_reads cimport send_read
 from node.engine.proxy.lookup cimport find_command
 from node.engine.proxy.pipeline cimport (
+    ALONE,
     OWN,
+    ROUTING_AHEAD,
     ROUTING_BLOCKING,
+    ROUTING_CACHING,
     ROUTING_EXEC,
     ROUTING_IN_PYTHON,
     ROUTING_MERGED,
-    ROUTING_MULTI,
     ROUTING_ONE,
     ROUTING_OWN,
     ROUTING_REFUSED,
@@ -51,7 +56,7 @@ from node.engine.proxy.publishing cimport DEFER, WAIT, defer, note_write, send_d
 from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.proxy.script_calls cimport send_script
 from node.engine.proxy.split_keys cimport keep_part, split, write_joined
-from node.engine.proxy.transactions cimport end_watch, queue, try_exec, try_watch
+from node.engine.proxy.transactions cimport end_watch, queue, send_transaction, try_watch, try_watched_exec
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
 from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
@@ -129,19 +134,19 @@ cdef inline int _take(Client client, Span raw) except -1:
     if routing == ROUTING_SCRIPT and _names_digest(client, command) and _waits_for_text(client):
         return client._wait_for_replies(0)
     if client.transaction is not None and is_queued(command):
-        return queue(client, command)
+        return _queue(client, command)
     if client.pool.changing and not command.flags & FLAG_READONLY and client.pool.holds(client, command.name, may_write(command)):
         return client._wait_for_replies(0)
     if client.subscribed or (_passes_pings and command.name == "ping"):
         routing = ROUTING_IN_PYTHON
     if routing == ROUTING_BLOCKING and client.pool.readers is None and not can_block(client, command):
         routing = ROUTING_ONE  # but not on the reader port, where all reads of a stream go to its primary
-    if routing in (ROUTING_OWN, ROUTING_MULTI, ROUTING_REFUSED):
+    if routing in (ROUTING_OWN, ROUTING_AHEAD, ROUTING_REFUSED):
         return _answer_here(client, command, routing)
     if may_be_held(client) and _follows_leaver(client, command, routing):
         return client._wait_for_replies(0)
-    if routing in (ROUTING_IN_PYTHON, ROUTING_EXEC, ROUTING_WATCH, ROUTING_BLOCKING, ROUTING_SELECT):
-        return _run_alone(client, command, routing)
+    if routing in (ROUTING_IN_PYTHON, ROUTING_EXEC, ROUTING_WATCH, ROUTING_BLOCKING, ROUTING_SELECT, ROUTING_CACHING):
+        return _run(client, command, routing)
     return _forward(client, command, routing, raw)
 
 
@@ -198,26 +203,41 @@ cdef bint _meets_pause(Client client, Command command) except -1:
     return not command.flags & FLAG_WHILE_PAUSED and client._is_paused(command.flags)
 
 
+cdef int _queue(Client client, Command command) except -1:
+    cdef Py_ssize_t mark = client.out.used_bytes
+    if not client._may_answer_ahead():
+        return client._wait_for_replies(0)
+
+    queue(client, command)
+    client._keep_in_turn(mark)
+    return TAKEN
+
+
 cdef int _answer_here(Client client, Command command, int routing) except -1:
+    if routing == ROUTING_AHEAD and client._may_answer_ahead():
+        _cork(client)
+        return OWN
+
     if client.first != client.next:
         return client._wait_for_replies(0)
     if command.name == "client|prefix":  # the selected database decides it
         client._reject(command, NO_PREFIX)
         return TAKEN
-    if routing == ROUTING_MULTI:
-        _cork(client)
     return OWN
 
 
 # Lets the next reply share one send with a node's reply, if the same input has a request that a node answers at once.
 cdef inline void _cork(Client client) noexcept:
-    client.is_corked |= client.out.used_bytes == client.out_sent and not client.listens
+    if client.first == client.next and client.out.used_bytes == client.out_sent and not client.listens:
+        client.is_corked = True
 
 
 cdef inline int _forward(Client client, Command command, int routing, Span raw) except -1:
     """Sends a request that other requests may follow before its reply."""
     cdef bint reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY and client.node_watch is None
     cdef int key_slot, slot, outcome
+    if not reads and client.gathered_end > client.first:
+        return client._wait_for_replies(0)
     if client._may_ask() == WAITS:
         return WAITS
     slot = key_slot = slot_of_keys(client, command)
@@ -250,7 +270,7 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
 cdef int _across_slots(Client client, Command command, int routing) except -1:
     cdef int outcome
     if routing == ROUTING_MERGED:
-        return _run_alone(client, command, ROUTING_IN_PYTHON)
+        return _run(client, command, ROUTING_IN_PYTHON)
     if routing != ROUTING_ONE and routing != ROUTING_SCRIPT:
         outcome = split(client, command, routing)
         note_write(client, &client.publisher, command, SEVERAL_SLOTS)
@@ -261,6 +281,53 @@ cdef int _across_slots(Client client, Command command, int routing) except -1:
     client._refuse(client.crossslot_error)
     client._report_crossslot(command.name)
     return TAKEN
+
+
+cdef int _run(Client client, Command command, int routing) except -1:
+    """Runs a command that is not simply forwarded: beside the requests under way if it can be, and otherwise alone."""
+    cdef int outcome = _try_in_turn(client, command, routing) if is_permitted(client, command) else ALONE
+    if outcome == TAKEN:
+        return client._count(command)
+    return _run_alone(client, command, routing) if outcome == ALONE else WAITS
+
+
+cdef int _try_in_turn(Client client, Command command, int routing) except -1:
+    """Returns TAKEN, WAITS or ALONE."""
+    if routing == ROUTING_EXEC:
+        return send_transaction(client, &client.publisher)
+    if client.subscribed or client.engine.calls_observed:  # Python shows the monitors what reaches no node
+        return ALONE
+    if routing == ROUTING_IN_PYTHON:
+        return try_gatherer(client, command)
+
+    if routing not in (ROUTING_SELECT, ROUTING_CACHING) or not client._may_answer_ahead():
+        return ALONE
+    if not (_try_select(client) if routing == ROUTING_SELECT else _try_caching(client)):
+        return ALONE
+
+    cdef Py_ssize_t mark = client.out.used_bytes
+    _cork(client)
+    client.reply_ok()
+    client.mute(mark)
+    client._keep_in_turn(mark)
+    return TAKEN
+
+
+# Another database has other node connections, on which a request could overtake those under way.
+cdef bint _try_select(Client client) except -1:
+    cdef Pool pool = client.pool.successors.get(span_bytes(client.argv[1]))
+    if pool is None or (pool is not client.pool and client.first != client.next):
+        return False
+
+    client.enter(pool)
+    return True
+
+
+cdef bint _try_caching(Client client) except -1:
+    lead = client.pool.leads.get(span_bytes(client.argv[2]).lower())
+    if lead is not None:
+        client.lead = lead
+    return lead is not None
 
 
 cdef int _run_alone(Client client, Command command, int routing) except -1:
@@ -289,24 +356,10 @@ cdef bint _try_compiled(Client client, Command command, int routing) except -1:
     if client.pool.tracks:  # Python keeps invalidations and replies in order
         return False
     if routing == ROUTING_EXEC:
-        return try_exec(client)
+        return try_watched_exec(client)
     if routing == ROUTING_WATCH:
         return try_watch(client, command)
-    if routing == ROUTING_BLOCKING:
-        return can_block(client, command) and try_blocking(client, command)
-    return routing == ROUTING_SELECT and _try_select(client)
-
-
-cdef bint _try_select(Client client) except -1:
-    cdef Pool pool = client.pool.successors.get(span_bytes(client.argv[1]))
-    cdef Py_ssize_t mark = client.out.used_bytes
-    if pool is None:
-        return False
-    client.enter(pool)
-    _cork(client)
-    client.reply_ok()
-    client.mute(mark)
-    return True
+    return routing == ROUTING_BLOCKING and can_block(client, command) and try_blocking(client, command)
 
 
 cdef class Client(Pipeline):
@@ -352,7 +405,7 @@ cdef class Client(Pipeline):
     cdef int _next(self, Span input, Py_ssize_t *taken_bytes) except -1:
         """Takes one request from the front of the input. TAKEN, WAITS or UNFINISHED."""
         cdef Parser *parser = &self.parser
-        cdef Py_ssize_t size
+        cdef Py_ssize_t size, mark
         cdef int outcome = parser_step(parser, input, &unauthenticated_limits if must_log_in(self) else &self.engine.limits)
         if outcome == PARSE_MORE:
             return UNFINISHED
@@ -380,7 +433,9 @@ cdef class Client(Pipeline):
         if outcome == OWN:
             parser_restart(parser)
             self.input_at = input.at
+            mark = self.out.used_bytes
             Session._process(self, input.at, size, taken_bytes, 1)
+            self._keep_in_turn(mark)
             return TAKEN
         note_taken(self)
         taken_bytes[0] = size
@@ -389,6 +444,17 @@ cdef class Client(Pipeline):
             parser_drop_arrived(parser, &self.keyspace.store.values)
         parser_restart(parser)
         return TAKEN
+
+    def gather(self, slots, join, request=None, int reply_count=1):
+        """For a gatherer: asks the owner of each slot. Returns False if one of them has no connection with room, and none was asked.
+
+        Args:
+            join: callable(encoded replies, in the order of the slots) that returns the client's reply, or None if Python must ask
+                anew.
+            request: what the nodes get, or a sequence with that for each slot. None: the client's command.
+            reply_count: how many replies each request has.
+        """
+        return gather(self, slots, join, request, reply_count)
 
     @property
     def has_request_under_way(self):

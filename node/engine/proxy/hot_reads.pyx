@@ -4,7 +4,7 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from node.engine.memory.span cimport Span
 from node.engine.proxy.backends cimport Backend
-from node.engine.proxy.checks cimport may_read_cached
+from node.engine.proxy.checks cimport is_permitted
 from node.engine.proxy.hot cimport Hot
 from node.engine.proxy.pipeline cimport TAKEN, Pipeline, Request
 from node.engine.requests.registry cimport Command
@@ -14,7 +14,7 @@ from node.engine.requests.routers cimport begins
 
 cdef int send_read(Pipeline client, Command command, int slot, Span raw) except -1:
     """Returns TAKEN or WAITS."""
-    if client.pool.hot.keep_ms > 0 and client.argc == 2 and command.name == "get" and may_read_cached(client, command):
+    if client.pool.hot.keep_ms > 0 and client.argc == 2 and command.name == "get" and is_permitted(client, command):
         return _send_hot(client, slot, raw)
     if client.pool.hot.replica_ms > 0 and _may_go_in_turn(command):
         return _send_in_turn(client, slot, client.argv[command.first_key], raw)

@@ -22,12 +22,13 @@ cdef enum:
     ROUTING_MERGED = 6  # like ROUTING_IN_PYTHON, unless all its keys are in one slot
     ROUTING_SCRIPT = 7  # like ROUTING_ONE, but Pool.scripts is notified first
     ROUTING_REFUSED = 8  # the router's own answer is an error, so no node may get it
-    ROUTING_MULTI = 9  # like ROUTING_OWN; a request to a node usually follows
+    ROUTING_AHEAD = 9  # like ROUTING_OWN, but it does not wait for the client's earlier requests
     # Like ROUTING_IN_PYTHON, but the first attempt of the usual case is compiled.
     ROUTING_EXEC = 10
     ROUTING_WATCH = 11
     ROUTING_BLOCKING = 12
     ROUTING_SELECT = 13
+    ROUTING_CACHING = 14
 
 # The outcome of handling the next request in a client's input.
 cdef enum:
@@ -35,6 +36,7 @@ cdef enum:
     WAITS = 1  # the request stays in the input for now
     OWN = 2  # the router's own Session executes it
     UNFINISHED = 3  # the request is incomplete, or reading has ended
+    ALONE = 4  # it cannot join the requests under way, and must run alone
 
 # The states of a forwarded request until its reply is written.
 cdef enum:
@@ -42,6 +44,9 @@ cdef enum:
     ANSWERED = 1  # answered, but an earlier request is not
     RETRY = 2  # the node refused it, or its connection broke
     DEFERRED = 3  # a message that is sent when the writes ahead of it are answered (publishing.pyx)
+
+cdef enum:
+    NO_ROUTES = 0  # in Pipeline.routes: the next request waits for all earlier ones. No pool has this version
 
 cdef struct Request:
     int64_t at_bytes  # its offset in Pipeline.kept, counting the bytes already dropped (kept_from)
@@ -59,7 +64,9 @@ cdef struct Request:
     bint muted  # CLIENT REPLY suppresses its reply
     bint reads  # a replica may serve it
     bint was_lost  # a node may have executed it before its connection broke
-    bint led  # Pipeline.lead precedes it, and has its own reply
+    bint is_gathered  # several nodes may answer it (gathering.pyx). After a failure, `slot` is that of the failed part
+    uint32_t lead_count  # the commands ahead of its last one, whose replies are discarded: Pipeline.lead, and a transaction's
+    uint32_t own_bytes  # of Pipeline.own_replies, which follow its reply
     uint64_t hot  # the hash of a hot key whose reply is to be cached (hot.pyx); otherwise 0
     uint32_t writes  # the slot's write count when it was sent
     bint helped  # it was sent to a replica instead of the hot key's primary
@@ -97,6 +104,8 @@ cdef class Pipeline(Requester):
     cdef Py_ssize_t kept_value_bytes  # the size of all Request.value
     cdef Buf early  # replies that wait for earlier ones
     cdef Py_ssize_t early_bytes  # the part of `early` that is still needed
+    cdef Buf own_replies  # the router's replies that wait for those of nodes, in order, from own_at on
+    cdef Py_ssize_t own_at
     cdef readonly int in_flight
     cdef int deferred_count
     cdef Window window
@@ -111,6 +120,7 @@ cdef class Pipeline(Requester):
     cdef uint64_t routes  # Pool.version when its requests were sent
     cdef uint64_t writes_end  # one more than the number of its last write to a node that has a bypass
     cdef uint64_t all_writes_end  # the same for any node
+    cdef uint64_t gathered_end  # one more than the number of its last gathered request
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
     cdef readonly bint is_dismissed  # nothing more of it goes to a node. It is closed when its requests in flight are answered
@@ -152,6 +162,9 @@ cdef class Pipeline(Requester):
     cdef int _keep_words(self, int first, int count) except -1
     cdef int _keep_lead(self, Request *request) except -1
     cdef int _hand_over(self, uint64_t number, Backend backend) except -1
+    cdef bint _may_answer_ahead(self) noexcept
+    cdef int _keep_in_turn(self, Py_ssize_t mark) except -1
+    cdef int _write_own_replies(self, Py_ssize_t len_bytes) except -1
     cdef int _send_deferred(self) except -1
     cdef int _wait_for_replies(self, uint64_t wake_at) except -1
     cdef int _wait_for_room(self, int slot) except -1

@@ -8,8 +8,11 @@ A client copies each complete request unchanged to the output of the Backend (ba
 ring. The reply to a client's oldest request goes straight to its output, and other replies wait in `early`. This path creates no
 Python objects. A request's first large argument is not copied, but sent from the block that received it.
 
-A transaction, a blocking command or one that Python handles *runs alone*: the ring is empty, and the client is blocked until the
-reply. So its retries cannot meet the client's other requests.
+A transaction is one request, and so is a question to all primaries (gathering.pyx). A reply of the router itself, such as PONG or
+QUEUED, waits in `own_replies` behind the last request before it.
+
+WATCH, a blocking command or one that Python handles *runs alone*: the ring is empty, and the client is blocked until the reply. So
+its retries cannot meet the client's other requests.
 
 A request is resent if a node refused it (its slot has moved, or there was a failover) or its connection broke. It keeps its place
 in the client's order. Meanwhile no new request is taken from this client, or two writes to one key could be reordered. For the
@@ -46,6 +49,7 @@ cdef enum:
     REPLIES_BYTES_MAX = 16 * 1024 * 1024  # the limit on the estimated size of one client's outstanding replies
     REPLY_BYTES = 128 * 1024  # the initial estimate of a reply's size, so a new client has few requests in flight
     KEPT_BYTES = 64 * 1024  # empty buffers up to this size are kept for reuse
+    OWN_BYTES_MAX = 1024 * 1024  # of the router's replies that wait for a node's
     HELD_PUSHES_MAX = 1024  # beyond that, one message invalidates everything
 
     SLOT_GROUP = 64  # a client's writes are recorded per group of this many slots
@@ -163,14 +167,6 @@ cdef class FirstAttempt:
         raise NotImplementedError
 
 
-cdef class ReadAttempt(FirstAttempt):
-    cdef object convert
-
-    cdef bint concludes(self, Pipeline client) except -1:
-        self.replies[0] = self.convert(self.replies[0])
-        return True
-
-
 cdef class Pipeline(Requester):
     def __del__(self):  # not in __dealloc__, where the keyspace may already be freed
         cdef uint64_t number
@@ -182,6 +178,7 @@ cdef class Pipeline(Requester):
         free(self.requests)
         buf_free(&self.kept)
         buf_free(&self.early)
+        buf_free(&self.own_replies)
 
     def join(self, Pump pump, Pool pool not None):
         """Sets its pump, and the pool whose connections it uses. Call this before the pump adopts it."""
@@ -200,7 +197,8 @@ cdef class Pipeline(Requester):
 
     cdef Py_ssize_t forwarding_bytes(self) noexcept:
         cdef Py_ssize_t kept_bytes = self.kept.used_bytes + self.kept_value_bytes
-        return kept_bytes + self.early.used_bytes + <Py_ssize_t> ((self.next - self.first) * sizeof(Request))
+        cdef Py_ssize_t reply_bytes = self.early.used_bytes + self.own_replies.used_bytes
+        return kept_bytes + reply_bytes + <Py_ssize_t> ((self.next - self.first) * sizeof(Request))
 
     # -------------------------------------------------------------------------------------------- requests
 
@@ -308,7 +306,7 @@ cdef class Pipeline(Requester):
         raise NotImplementedError
 
     cdef int _keep_lead(self, Request *request) except -1:
-        request.led = True
+        request.lead_count += 1
         return buf_append(&self.kept, PyBytes_AS_STRING(self.lead), PyBytes_GET_SIZE(self.lead))
 
     cdef int _keep_words(self, int first, int count) except -1:
@@ -323,9 +321,8 @@ cdef class Pipeline(Requester):
     cdef int _hand_over(self, uint64_t number, Backend backend) except -1:
         cdef Request *request = &self.requests[number & (self.room - 1)]
         cdef Span words = span_of(self.kept.data + (request.at_bytes - self.kept_from), request.len_bytes)
-        if request.led:
-            backend.put(None, 0, False, words, request.value, request.value_at)  # sends the lead and the request together
-            backend.put(self, number, False, span_of(NULL, 0))
+        if request.lead_count:
+            backend.put_led(self, number, words, request.lead_count, request.value, request.value_at)
         else:
             backend.put(self, number, False, words, request.value, request.value_at)
         request.state = SENT
@@ -359,6 +356,49 @@ cdef class Pipeline(Requester):
             self.written[index] = 0
         return groups
 
+    # ------------------------------------------------------------------------------- the router's replies
+
+    cdef bint _may_answer_ahead(self) noexcept:
+        """Whether the router may answer the request in argv now, and `_keep_in_turn` its reply."""
+        if self.first == self.next:
+            return True
+
+        # A listener's messages could get among that reply, and a large argument could halt with half of it written.
+        if self.listens or self.parser.arrived.used_bytes > 0:
+            return False
+        return self.own_replies.used_bytes - self.own_at + self.parser.at_bytes < OWN_BYTES_MAX
+
+    cdef int _keep_in_turn(self, Py_ssize_t mark) except -1:
+        """Moves the output from `mark` on behind the requests under way."""
+        cdef Py_ssize_t len_bytes = self.out.used_bytes - mark
+        if self.first == self.next:
+            return 0
+
+        self.out.used_bytes = mark
+        buf_append(&self.own_replies, self.out.data + mark, len_bytes)
+        self.requests[(self.next - 1) & (self.room - 1)].own_bytes += <uint32_t> len_bytes
+        return 0
+
+    cdef int _write_own_replies(self, Py_ssize_t len_bytes) except -1:
+        buf_append(&self.out, self.own_replies.data + self.own_at, len_bytes)
+        self.own_at += len_bytes
+
+        if self.own_at * 2 > self.own_replies.used_bytes:
+            buf_drop_front(&self.own_replies, self.own_at)
+            self.own_at = 0
+        if self.own_replies.used_bytes == 0 and self.own_replies.cap_bytes > KEPT_BYTES:
+            buf_free(&self.own_replies)
+        return 0
+
+    def encoded(self, reply):
+        """A reply of node.engine.requests.reply, other than an error, in this client's protocol."""
+        cdef Py_ssize_t mark = self.out.used_bytes
+        try:
+            self.reply_value(reply)
+            return span_bytes(span_of(self.out.data + mark, self.out.used_bytes - mark))
+        finally:
+            self.rewind(mark)
+
     # --------------------------------------------------------------------------- commands that run alone
 
     cdef int _attempt(self, FirstAttempt attempt, Py_ssize_t count) except -1:
@@ -386,25 +426,6 @@ cdef class Pipeline(Requester):
             self._speak()
         self.pool.on_failed_attempt(self, self.command.name, attempt.words)
         return 0
-
-    def attempt_read(self, Backend backend not None, list words not None, bytes request not None, convert):
-        """Makes the first attempt of a read that Python has prepared, which saves a task. Returns False if there is no room for it.
-
-        Args:
-            words: the client's command.
-            convert: callable(reply) that returns the client's reply. It gets no error.
-        """
-        cdef ReadAttempt attempt
-        if backend.is_full():
-            return False
-        attempt = ReadAttempt(backend, words, False)
-        attempt.convert = convert
-        buf_append(&self.kept, PyBytes_AS_STRING(request), PyBytes_GET_SIZE(request))
-        try:
-            self._attempt(attempt, 1)
-        finally:
-            self._forget_answered()
-        return True
 
     def take_attempt(self):
         """Returns the command's failed first attempt, or None. The caller now answers for the connection that it borrowed."""
@@ -613,7 +634,6 @@ cdef class Pipeline(Requester):
             self.takes_bypass = False  # reads and writes are resent together
             if self.retry_ms == 0:
                 self.retry_ms = max(self.engine.monotonic_ms, 1)
-            self.engine.python_calls += 1
             self.pool.on_retry(self)
         return 0
 
@@ -657,6 +677,8 @@ cdef class Pipeline(Requester):
                 self.pump._lend(self)
             if not request.muted:
                 self._write_reply(reply)
+            if request.own_bytes:
+                self._write_own_replies(request.own_bytes)
             _drop_value(self, request)
             self.first += 1
         else:
@@ -675,7 +697,7 @@ cdef class Pipeline(Requester):
     cdef int _flush(self) except -1:
         """Writes the buffered replies that are next in order, and drops their requests."""
         cdef Request *head
-        cdef Request *request
+        cdef Request *request = NULL
         cdef uint32_t index
         if self.pump is not None:
             self.pump._lend(self)
@@ -692,6 +714,8 @@ cdef class Pipeline(Requester):
                 request = &self.requests[(self.first + index) & (self.room - 1)]
                 self.early_bytes -= request.reply_bytes
                 request.reply_bytes = 0
+            if request.own_bytes:  # of the last part
+                self._write_own_replies(request.own_bytes)
             _drop_value(self, head)
             self.first += head.parts
         if self.held_pushes is not None:
@@ -710,7 +734,8 @@ cdef class Pipeline(Requester):
 
     def invalidate(self, bytes message not None):
         """Sends an invalidation after the replies that have arrived before it, and that may have the old value."""
-        if self.held_pushes is None and self.early_bytes == 0 and not self.holds_pushes:
+        cdef bint has_waiting_reply = self.early_bytes > 0 or self.gathered_end > self.first or self.holds_pushes
+        if self.held_pushes is None and not has_waiting_reply:
             self.write(message)
         elif self.held_pushes is None or len(self.held_pushes) >= HELD_PUSHES_MAX:
             self.held_pushes = [(self.next, message if self.held_pushes is None else INVALIDATE_ALL)]
@@ -803,6 +828,10 @@ cdef class Pipeline(Requester):
                     )
                 )
         return found
+
+    def is_gathered(self, uint64_t number):
+        """Whether this request must get its reply from Python, because it cannot simply be resent."""
+        return self._lost_request(number).is_gathered
 
     def resend(self, uint64_t number):
         """Resends a request to its slot's current node. Returns False if there is no connection to that node."""

@@ -35,14 +35,16 @@ cdef int sole_owner(Pipeline client) except -3
 
 cdef inline int note_write(Pipeline client, Publisher *publisher, Command command, int slot) except -1:
     """Call it after a request has been sent. `slot` may be SEVERAL_SLOTS."""
-    cdef Writes *writes = &publisher.writes
-    cdef int owner
     if not command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) or command.flags & FLAG_PUBSUB:
         return 0
     if not command.flags & FLAG_WRITE and command.name == "fcall":
-        writes = &publisher.function_calls
+        return note_unanswered(client, &publisher.function_calls, slot)
+    return note_unanswered(client, &publisher.writes, slot)
 
-    owner = client.engine.slot_owner[slot] if slot >= 0 else sole_owner(client)
+
+cdef inline int note_unanswered(Pipeline client, Writes *writes, int slot) except -1:
+    """The last request in the ring is one of these writes."""
+    cdef int owner = client.engine.slot_owner[slot] if slot >= 0 else sole_owner(client)
     if writes.end > client.first:
         slot = slot if writes.slot == slot else SEVERAL_SLOTS
         owner = owner if writes.owner == owner else SEVERAL_OWNERS

@@ -1,10 +1,11 @@
 """Queues a transaction, and makes the first attempt of WATCH and EXEC. The others: router/proxy/transactions.py.
 
-MULTI, the queued commands and EXEC go out in one piece, so they can use the shared connection. WATCH borrows a connection until the
-transaction ends.
+MULTI, the queued commands and EXEC go out in one piece, so they can use the shared connection, and are resent like one request.
+WATCH borrows a connection until the transaction ends.
 """
 
 from cpython.object cimport PyObject
+from libc.stdint cimport uint32_t
 
 from node.engine.memory.buf cimport Buf, buf_append
 from node.engine.memory.span cimport span_of
@@ -12,18 +13,24 @@ from node.engine.proxy.backends cimport Backend
 from node.engine.proxy.borrowed cimport NodeWatch, borrow, give_back, may_send
 from node.engine.proxy.checks cimport refusal_of, slot_of_keys
 from node.engine.proxy.pipeline cimport (
+    ALONE,
+    NO_ROUTES,
     ROUTING_IN_PYTHON,
     ROUTING_REFUSED,
     ROUTING_SCRIPT,
     ROUTING_SELECT,
     TAKEN,
+    WAITS,
     FirstAttempt,
     Pipeline,
+    Request,
     routing_of,
 )
+from node.engine.proxy.publishing cimport note_unanswered
 from node.engine.proxy.script_calls cimport prepare_queued_script
 from node.engine.requests.queued cimport append_text, words_of
-from node.engine.requests.registry cimport FLAG_NEEDS_ROUTER, FLAG_NO_MULTI, Command
+from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_NEEDS_ROUTER, FLAG_NO_MULTI, FLAG_PUBSUB, FLAG_WRITE, Command
+from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
 from node.engine.memory.resident import may_forward
@@ -119,28 +126,74 @@ cdef bint _needs_the_router(Pipeline client, Command command) except -1:
 
 # ------------------------------------------------------------------------------------------------ EXEC
 
-cdef bint try_exec(Pipeline client) except -1:
-    """Sends the client's transaction. Returns False if Python must do that."""
+cdef int send_transaction(Pipeline client, Publisher *publisher) except -1:
+    """Sends a transaction without WATCH as one request among the client's others. Returns TAKEN, WAITS or ALONE."""
     cdef Transaction transaction = client.transaction
-    cdef Backend backend
-    if transaction is None or transaction.broken or transaction.slot == SEVERAL_SLOTS:
+    if not _has_one_node(transaction) or client.node_watch is not None:
+        return ALONE
+
+    cdef int slot = max(transaction.slot, 0)
+    if client.pool.bypass(slot) is not None:  # Python finds out whether it only reads
+        return ALONE
+
+    # No node fences the messages in a transaction, and a gathered request may be asked again.
+    cdef bint may_publish = transaction.some_flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE) != 0
+    if (may_publish and client.all_writes_end > client.first) or client.gathered_end > client.first:
+        return client._wait_for_replies(0)
+    if client._may_ask() == WAITS:
+        return WAITS
+
+    cdef Backend backend = client.pool.find(slot, False, client)
+    if backend is None or backend.is_full() or not _prepare(client, backend, transaction.queued):
+        return ALONE
+
+    _send(client, backend, slot)
+    if transaction.some_flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):
+        note_unanswered(client, &publisher.writes, slot)
+    if not backend.fences_transactions:
+        client.routes = NO_ROUTES
+    return TAKEN
+
+
+cdef inline bint _has_one_node(Transaction transaction) noexcept:
+    return transaction is not None and not transaction.broken and transaction.slot != SEVERAL_SLOTS
+
+
+cdef int _send(Pipeline client, Backend backend, int slot) except -1:
+    cdef list queued = client.transaction.queued
+    cdef Py_ssize_t start_bytes = client.kept.used_bytes
+    if client.lead is not None:
+        buf_append(&client.kept, <const char *> client.lead, len(client.lead))
+    _encode(&client.kept, queued)
+
+    cdef Request *request = client._begin(slot, False)  # not before, because the encoding may run out of memory
+    request.at_bytes = client.kept_from + start_bytes
+    request.len_bytes = client.kept.used_bytes - start_bytes
+    request.lead_count = <uint32_t> len(queued) + (1 if client.lead is None else 2)
+
+    client.transaction = client.lead = None
+    if client.reply_mode == REPLIES_SKIP:
+        client.reply_mode = REPLIES_ON
+    if client.pool.hot is not None:
+        client.pool.hot.wrote(slot)
+    return client._hand_over(client.next - 1, backend)
+
+
+cdef bint try_watched_exec(Pipeline client) except -1:
+    """Sends a transaction on the connection of its WATCH. Returns False if Python must do that."""
+    cdef Transaction transaction = client.transaction
+    if not _has_one_node(transaction) or client.node_watch is None:
         return False
-    backend = _backend_for(client, transaction.slot)
+
+    cdef Backend backend = _watching_backend(client, transaction.slot)
     if backend is None or backend.is_full() or not _prepare(client, backend, transaction.queued):
         return False
+
     if transaction.slot >= 0:
         client.wrote_to(transaction.slot)
     _encode(&client.kept, transaction.queued)
     client._attempt(ExecAttempt(backend, client.arguments(), False), len(transaction.queued) + 2)
     return True
-
-
-cdef Backend _backend_for(Pipeline client, int slot):
-    if client.node_watch is not None:
-        return _watching_backend(client, slot)
-    if client.pool.bypass(max(slot, 0)) is not None:  # Python finds out whether it only reads
-        return None
-    return client.pool.find(max(slot, 0), False, client)
 
 
 # Loads the scripts of the queued commands. Returns False at a command that concerns the router too, such as CONFIG SET.
@@ -171,9 +224,8 @@ cdef int _encode(Buf *request, list queued) except -1:
 cdef class ExecAttempt(FirstAttempt):
     cdef bint concludes(self, Pipeline client) except -1:
         client.transaction = None
-        if client.node_watch is not None:  # EXEC has ended it at the node
-            client.node_watch = None
-            give_back(self.backend)
+        client.node_watch = None  # EXEC has ended it at the node
+        give_back(self.backend)
         return True
 
 

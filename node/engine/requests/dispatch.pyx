@@ -44,7 +44,7 @@ from node.engine.requests.registry cimport (
     unknown_command,
     unknown_subcommand,
 )
-from node.engine.requests.routers cimport fence_refusal
+from node.engine.requests.routers cimport fence_refusal, fence_slot
 from node.engine.requests.routing cimport route_transaction
 from node.engine.requests.transaction cimport is_queued
 
@@ -301,6 +301,7 @@ cdef int _send_exec_away(Session session, Command command, bytes refusal) except
     if refusal == WAIT:
         return STALLED
     command.rejected += 1
+    fence_slot(session, refusal, session.transaction.slot)
     session.discard_transaction()
     return session._refuse(refusal)
 

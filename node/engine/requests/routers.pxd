@@ -59,12 +59,17 @@ cdef inline int mark_executed(Session session, Py_ssize_t mark) except -1:
 
 # Called for each error that refuses the request in argv.
 cdef inline int fence(Session session, bytes error) except -1:
+    return fence_slot(session, error, <int> session.first_key.slot if session.first_key_index > 0 else -1)
+
+
+# `slot` is negative for a request without keys.
+cdef inline int fence_slot(Session session, bytes error, int slot) except -1:
     if session.library_name == b"grapevine-router" and is_refusal(span_of(<const char *> error, len(error))):
         if session.notes is None:
             session.notes = {}
         slots = session.notes.setdefault("fenced slots", set())  # an empty set fences the messages too
-        if session.first_key_index > 0:
-            slots.add(session.first_key.slot)
+        if slot >= 0:
+            slots.add(slot)
     return 0
 
 
@@ -75,6 +80,6 @@ cdef inline bytes fence_refusal(Session session, bint may_publish):
         return None
     if session.first_key_index > 0 and session.first_key.slot in slots:
         return b"TRYAGAIN An earlier request for this slot was refused"
-    if may_publish and session.transaction is None:  # a proxy sends a transaction only when its client has nothing under way
+    if may_publish and session.transaction is None:  # a proxy sends such a transaction only when the earlier writes are answered
         return b"TRYAGAIN An earlier request on this connection was refused"
     return None

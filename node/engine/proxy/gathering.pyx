@@ -1,0 +1,146 @@
+"""Asks several primaries, and joins their replies. The question takes one place in its client's pipeline, and needs no task.
+
+A command's *gatherer* (router/proxy/gatherers.py) says whom to ask and how to join. Only this first attempt is compiled: after a
+refusal or a broken connection, Python asks anew. That second attempt must see the same writes of the client. So the question is sent
+when the earlier writes are answered, and the later ones wait for it. Reads go on.
+"""
+
+cimport cython
+from libc.stdint cimport uint64_t
+
+from node.engine.memory.span cimport Span, span_of
+from node.engine.proxy.backends cimport Backend
+from node.engine.proxy.pipeline cimport ALONE, TAKEN, WAITS, Request
+from node.engine.proxy.window cimport window_sent
+from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
+from node.engine.requests.routers cimport is_refusal_reply
+
+from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
+
+cdef tuple BROKEN = (UNSENT, UNKNOWN, SILENT)
+
+
+cdef inline Span _span(bytes text) except *:
+    return span_of(<const char *> text, len(text))
+
+
+cdef int try_gatherer(Pipeline client, Command command) except -1:
+    """Returns TAKEN, WAITS or ALONE for the command in argv."""
+    gatherer = client.pool.gatherers.get(command.name)
+    if gatherer is None or client.lead is not None or client.pool.bypasses is not None:
+        return ALONE
+    if client.all_writes_end > client.first:
+        return client._wait_for_replies(0)
+    if client._may_ask() == WAITS:
+        return WAITS
+    return TAKEN if gatherer(client, client.arguments()) else ALONE
+
+
+cdef bint gather(Pipeline client, object slots, object join, object requests, int reply_count) except -1:
+    """See Client.gather."""
+    cdef Backend backend
+    cdef list backends = [client.pool.find(slot, False, client) for slot in slots]
+    for backend in backends:
+        if backend is None or backend.is_full():
+            return False
+
+    cdef Gathering gathering = Gathering(client, client.next, join, len(backends) * reply_count)
+    cdef Span question = _take_place(client)
+    cdef Py_ssize_t index
+    for index, backend in enumerate(backends):
+        if requests is not None:
+            request = requests if type(requests) is bytes else requests[index]
+            question = _span(request)
+        backend.put_together(Part(gathering, slots[index], index * reply_count), client.id, True, question, reply_count)
+
+    if not backends:
+        gathering.conclude()
+    return True
+
+
+# Puts the command in argv into the ring, and returns it encoded.
+cdef Span _take_place(Pipeline client) except *:
+    cdef Request *request = client._begin(0, True)
+    client._keep_words(0, client.argc)
+    request.len_bytes = <Py_ssize_t> (client.kept_from + client.kept.used_bytes - request.at_bytes)
+    request.is_gathered = True
+
+    window_sent(&client.window, client.next - 1, <int> (client.next - 1 - client.first), client.engine.monotonic_ms)
+    client.in_flight += 1
+    client.gathered_end = client.next
+    if client.reply_mode == REPLIES_SKIP:
+        client.reply_mode = REPLIES_ON
+    return span_of(client.kept.data + (request.at_bytes - client.kept_from), request.len_bytes)
+
+
+@cython.final
+cdef class Gathering:
+    """The replies to one question."""
+
+    cdef Pipeline client
+    cdef uint64_t number  # of its request
+    cdef object join
+    cdef list replies
+    cdef Py_ssize_t missing
+    cdef bytes failure  # a refusal, or one of BROKEN; None: there was none
+    cdef int failed_slot
+
+    def __cinit__(self, Pipeline client not None, uint64_t number, join, Py_ssize_t count):
+        self.client = client
+        self.number = number
+        self.join = join
+        self.replies = [None] * count
+        self.missing = count
+
+    cdef int add(self, int slot, Py_ssize_t index, bytes reply) except -1:
+        self.replies[index] = reply
+        self.missing -= 1
+
+        # A loss outranks other failures, because the question itself may have caused it.
+        has_failed = reply in BROKEN or is_refusal_reply(_span(reply))
+        if has_failed and (self.failure is None or reply == UNKNOWN or reply == SILENT):
+            self.failure = reply
+            self.failed_slot = slot
+
+        return self.conclude() if self.missing == 0 else 0
+
+    cdef int conclude(self) except -1:
+        cdef Pipeline client = self.client
+        if self.number < client.first:  # the client is being closed, and has got an error for it
+            return 0
+
+        # An earlier question that is asked anew may change the answer, as SCRIPT LOAD does.
+        reply = None if self.failure is not None or client.retry_count else self._joined()
+        if reply is not None:
+            return client.answered(self.number, _span(reply))
+
+        client.requests[self.number & (client.room - 1)].slot = self.failed_slot
+        if self.failure is None or self.failure in BROKEN:
+            return client.lost(self.number, self.failure or UNSENT)
+        return client.answered(self.number, _span(self.failure))
+
+    cdef bytes _joined(self):
+        try:
+            return self.join(self.replies)
+        except Exception as error:  # a bug must not close the node connection, which other clients share
+            self.client.engine.counters.unexpected_errors += 1
+            self.client.engine.on_python_error(error)
+            return None
+
+
+@cython.final
+cdef class Part:
+    """The callback for one node's replies."""
+
+    cdef Gathering gathering
+    cdef int slot
+    cdef Py_ssize_t index  # of its next reply
+
+    def __cinit__(self, Gathering gathering not None, int slot, Py_ssize_t index):
+        self.gathering = gathering
+        self.slot = slot
+        self.index = index
+
+    def __call__(self, bytes reply not None):
+        self.index += 1
+        self.gathering.add(self.slot, self.index - 1, reply)

@@ -1,0 +1,65 @@
+"""The first attempts of the commands that ask several primaries (node/engine/proxy/gathering.pyx).
+
+A gatherer returns what Client.gather does. The command's way in `Proxy._ways` gives the same reply in every
+case, but its task costs several times as much, and its client's pipeline stands still for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from node.command_table import CommandSpec
+from node.commands import commands_by_name
+from node.engine.proxy.forwarding import Client
+from router.proxy import all_keys, fan_out, slot_commands
+from router.proxy.scripts import Scripts
+
+type Gatherer = Callable[[Client, list[bytes]], bool]
+
+# The commands with any other join change something, or must reach a busy node.
+JOINS_OF_READS: Final = frozenset(
+    {"any_primary", "total", "concatenated", "any_value", "fewest", "summed_pairs", "summed_namespaces"}
+)
+
+
+def gatherers(scripts: Scripts, *, has_dump: bool) -> dict[str, Gatherer]:
+    """By the name of each command that has one. `has_dump`: the router answers for a drop-in's dump."""
+    table = {name: found for name, spec in commands_by_name().items() if (found := _by_row(spec))}
+    table |= {
+        "scan": slot_commands.gather_scan,
+        "script|exists": partial(_find_scripts, scripts),
+        "script|load": partial(_load_script, scripts),
+    }
+    if has_dump:
+        del table["lastsave"]
+    return table
+
+
+def _by_row(spec: CommandSpec) -> Gatherer | None:
+    if spec.fan_out is None or spec.fan_out not in JOINS_OF_READS or "admin" in spec.flags:
+        return None
+
+    join = fan_out.JOINS[spec.fan_out]
+    if join is None:
+        return _ask_any
+    return partial(all_keys.gather if "keyspace" in spec.categories else _ask_all, join)
+
+
+def _ask_any(client: Client, _words: list[bytes]) -> bool:
+    slots = client.pool.links.routes.slots[:1]
+    return bool(slots) and client.gather(slots, fan_out.all_succeeded)
+
+
+def _ask_all(join: fan_out.Join, client: Client, _words: list[bytes]) -> bool:
+    slots = client.pool.links.routes.shard_slots
+    return bool(slots) and client.gather(slots, join)
+
+
+def _find_scripts(scripts: Scripts, client: Client, words: list[bytes]) -> bool:
+    return _ask_all(partial(scripts.join_exists, words[2:]), client, words)
+
+
+def _load_script(scripts: Scripts, client: Client, words: list[bytes]) -> bool:
+    return _ask_all(partial(scripts.join_loads, words[2], scripts.flush_count), client, words)
