@@ -3,13 +3,13 @@
 Output is the shortest decimal that reads back as the same double: 0.1, not 0.10000000000000001. Whole numbers up to 2**62 have no
 exponent. Others are laid out as by Redis 7.2's fpconv.
 
-Input is parsed by strtod, which also accepts leading blanks, hexadecimal, "inf" and "nan". Redis's commands differ in which of
-these they refuse, and we match each one.
+Input that is not plain is parsed by strtod, which also accepts leading blanks, hexadecimal, "inf" and "nan". Redis's commands
+differ in which of these they refuse, and we match each one.
 """
 
 from libc cimport errno
-from libc.math cimport HUGE_VAL, isinf, isnan, signbit
-from libc.stdint cimport int64_t, uint8_t
+from libc.math cimport HUGE_VAL, fabs, isinf, isnan, ldexp, signbit
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.stdlib cimport free, malloc, strtod
 from libc.string cimport memcpy, memset
 
@@ -23,8 +23,14 @@ cdef extern from "Python.h":
 cdef extern from "stdio.h" nogil:
     int snprintf(char *into, size_t room, const char *format, ...)
 
+cdef extern from *:
+    ctypedef unsigned long long uint128_t "unsigned __int128"
+    int __builtin_clzll(uint64_t word) noexcept nogil
+
 cdef enum:
     COPY_BYTES = 128  # longer numbers are copied to the heap
+    FRACTION_BITS_MAX = 120  # ten times such a fraction still fits into 128 bits
+    PLAIN_DIGITS_MAX = 19  # so many fit into 64 bits
 
 
 # --- out -------------------------------------------------------------------------------------------------
@@ -71,6 +77,42 @@ cdef int _digits(const char *text, uint8_t *digits, int *power) noexcept nogil:
     return count
 
 
+# The same for a positive number with a fraction, in exact integer arithmetic, which is several times as fast. Digits are taken
+# until they stand nearer to this double than to its neighbours (Steele and White, 1990). 0: the number is out of reach.
+cdef int _fraction_digits(double value, uint8_t *digits, int *power) noexcept nogil:
+    cdef uint64_t bits, significand
+    cdef uint128_t one, rest, margin = 1
+    cdef int shift, count = 0
+    cdef uint8_t digit
+    memcpy(&bits, &value, 8)
+    significand = bits & ((<uint64_t> 1 << 52) - 1)
+    shift = 1076 - <int> (bits >> 52)  # the unit is half the distance to a neighbour
+    if significand == 0 or not 1 < shift <= FRACTION_BITS_MAX:  # below a power of two, the neighbour is nearer
+        return 0
+
+    one = <uint128_t> 1 << shift
+    rest = (significand | <uint64_t> 1 << 52) << 1
+    if rest >= one:
+        count = <int> int64_to_bytes(<int64_t> (rest >> shift), digits)
+        rest &= one - 1
+
+    power[0] = 0
+    while True:
+        rest *= 10
+        margin *= 10
+        digit = <uint8_t> (rest >> shift)
+        rest &= one - 1
+        power[0] -= 1
+        if rest < margin or one - rest < margin:
+            break
+        digits[count] = 48 + digit
+        count += count > 0 or digit > 0
+
+    # Rounding up cannot carry, because the shorter number would have ended the loop.
+    digits[count] = 48 + digit + (2 * rest + (digit & 1) > one)  # a tie goes to the even digit
+    return count + 1
+
+
 cdef Py_ssize_t double_to_bytes(double value, uint8_t *out) except -1:
     cdef uint8_t digits[32]
     cdef char *text
@@ -82,9 +124,13 @@ cdef Py_ssize_t double_to_bytes(double value, uint8_t *out) except -1:
         if value == 0 and signbit(value):
             return _write_word("-0", out)
         return int64_to_bytes(<int64_t> value, out)
-    text = PyOS_double_to_string(value, c'r', 0, 0, NULL)
-    count = _digits(text, digits, &power)
-    PyMem_Free(text)
+
+    count = _fraction_digits(fabs(value), digits, &power)
+    if count == 0:
+        text = PyOS_double_to_string(value, c'r', 0, 0, NULL)
+        count = _digits(text, digits, &power)
+        PyMem_Free(text)
+
     if value < 0:
         out[0] = 45
         at = 1
@@ -145,33 +191,50 @@ cdef int _read(Span text, double *value, Py_ssize_t *end_bytes, bint *over) exce
     return 0
 
 
-# Fast path for short integers, which most numbers are.
-cdef inline bint _read_short(Span text, double *value) noexcept nogil:
-    cdef Py_ssize_t at = 0
-    cdef int64_t total = 0
-    cdef bint negative
-    if text.len_bytes == 0 or text.len_bytes > 15:
+# Returns the double that is nearest to the quotient.
+cdef inline double _divide(uint64_t number, uint64_t divisor) noexcept nogil:
+    cdef uint128_t scaled
+    cdef uint64_t quotient
+    cdef int shift
+    if number <= <uint64_t> 1 << 53:  # both are exact as doubles, so there is only one rounding
+        return <double> number / <double> divisor
+
+    # The quotient gets 63 or 64 bits. Its lowest tells the rounding that there is a remainder.
+    shift = 63 + __builtin_clzll(number) - __builtin_clzll(divisor)
+    scaled = <uint128_t> number << shift
+    quotient = <uint64_t> (scaled // divisor)
+    quotient |= <uint128_t> quotient * divisor != scaled
+    return ldexp(<double> quotient, -shift)
+
+
+# Reads a number that has only a sign, digits and a point, as most have. False: strtod must decide.
+cdef inline bint _read_plain(Span text, double *value) noexcept nogil:
+    cdef bint negative = text.len_bytes > 0 and text.at[0] == c'-'
+    cdef uint64_t digit, total = 0, divisor = 1
+    cdef Py_ssize_t at, point_at = 0
+    if not 0 < text.len_bytes - negative <= PLAIN_DIGITS_MAX:
         return False
-    negative = text.at[0] == 45
+
+    for at in range(negative, text.len_bytes):
+        digit = <uint64_t> text.at[at] - 48
+        if digit <= 9:
+            total = total * 10 + digit
+            divisor *= 10 if point_at > 0 else 1
+        elif text.at[at] == c'.' and point_at == 0 and at > negative:
+            point_at = at
+        else:
+            return False
+
+    value[0] = <double> total if divisor == 1 else _divide(total, divisor)
     if negative:
-        at = 1
-        if text.len_bytes == 1:
-            return False
-    while at < text.len_bytes:
-        if text.at[at] < 48 or text.at[at] > 57:
-            return False
-        total = total * 10 + text.at[at] - 48
-        at += 1
-    if negative and total == 0:
-        return False
-    value[0] = <double> (-total if negative else total)
+        value[0] = -value[0]
     return True
 
 
 cdef bint span_to_double(Span text, double *value) except -1:
     cdef Py_ssize_t end_bytes = 0
     cdef bint over = False
-    if _read_short(text, value):
+    if _read_plain(text, value):
         return True
     if text.len_bytes == 0 or is_space(text.at[0]):
         return False
@@ -183,12 +246,12 @@ cdef bint span_to_bound(Span text, double *value, bint *open) except -1:
     cdef Py_ssize_t end_bytes = 0
     cdef bint over = False
     open[0] = False
-    if _read_short(text, value):
-        return True
     if text.len_bytes > 0 and text.at[0] == 40:
         open[0] = True
         text.at += 1
         text.len_bytes -= 1
+    if _read_plain(text, value):
+        return True
     _read(text, value, &end_bytes, &over)
     # As in Redis, a zero byte ends the number, and an empty text is 0.
     return (end_bytes == text.len_bytes or text.at[end_bytes] == 0) and not isnan(value[0])

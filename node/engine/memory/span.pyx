@@ -1,5 +1,6 @@
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memcpy
 
 
 cdef bint span_to_int64(Span span, int64_t *value) noexcept nogil:
@@ -23,15 +24,20 @@ cdef bint span_to_int64(Span span, int64_t *value) noexcept nogil:
             return False
     if at[0] < 49 or at[0] > 57:
         return False
+    if left > 19:
+        return False
+
+    # Nineteen digits cannot overflow 64 bits without a sign.
     while left > 0:
-        if at[0] < 48 or at[0] > 57:
-            return False
-        digit = at[0] - 48
-        if total > (limit - digit) // 10:
+        digit = <uint64_t> at[0] - 48
+        if digit > 9:
             return False
         total = total * 10 + digit
         at += 1
         left -= 1
+    if total > limit:
+        return False
+
     if negative:
         value[0] = <int64_t> (<uint64_t> 0 - total)
     else:
@@ -39,35 +45,50 @@ cdef bint span_to_int64(Span span, int64_t *value) noexcept nogil:
     return True
 
 
+cdef extern from *:
+    """
+    static const char DIGIT_PAIRS[] =
+        "00010203040506070809101112131415161718192021222324252627282930313233343536373839404142434445464748495051525354555657585960"
+        "616263646566676869707172737475767778798081828384858687888990919293949596979899";
+    """
+    const char *DIGIT_PAIRS
+
+
+cdef inline Py_ssize_t _digit_count(uint64_t number) noexcept nogil:
+    cdef Py_ssize_t count = 1
+    while number >= 10000:
+        number //= 10000
+        count += 4
+    return count + (number >= 10) + (number >= 100) + (number >= 1000)
+
+
 cdef Py_ssize_t int64_to_bytes(int64_t value, uint8_t *out) noexcept nogil:
-    cdef uint8_t digits[24]
-    cdef Py_ssize_t count = 0
-    cdef Py_ssize_t written = 0
+    cdef Py_ssize_t len_bytes
     cdef uint64_t left
-    if 10 <= value < 1000:  # the lengths of most keys and values
+    cdef uint8_t *at
+    if 0 <= value < 1000:  # the lengths of most keys and values
         if value >= 100:
             out[0] = 48 + <uint8_t> (<uint32_t> value // 100)
-            written = 1
-        out[written] = 48 + <uint8_t> (<uint32_t> value // 10 % 10)
-        out[written + 1] = 48 + <uint8_t> (<uint32_t> value % 10)
-        return written + 2
-    if value < 0:
-        out[0] = 45
-        written = 1
-        left = <uint64_t> 0 - <uint64_t> value
-    else:
-        left = <uint64_t> value
-    while True:
-        digits[count] = 48 + <uint8_t> (left % 10)
-        count += 1
-        left = left // 10
-        if left == 0:
-            break
-    while count > 0:
-        count -= 1
-        out[written] = digits[count]
-        written += 1
-    return written
+            memcpy(out + 1, DIGIT_PAIRS + 2 * (<uint32_t> value % 100), 2)
+            return 3
+        if value >= 10:
+            memcpy(out, DIGIT_PAIRS + 2 * value, 2)
+            return 2
+        out[0] = 48 + <uint8_t> value
+        return 1
+
+    left = <uint64_t> 0 - <uint64_t> value if value < 0 else <uint64_t> value
+    len_bytes = (value < 0) + _digit_count(left)
+    out[0] = 45  # the first digit of a positive number overwrites it
+
+    at = out + len_bytes
+    while left >= 10:
+        at -= 2
+        memcpy(at, DIGIT_PAIRS + 2 * (left % 100), 2)
+        left //= 100
+    if left > 0:
+        out[value < 0] = 48 + <uint8_t> left
+    return len_bytes
 
 
 cdef bytes span_bytes(Span span):
