@@ -1,5 +1,5 @@
 # Replies shared by hashes and sets: one step of a scan, and random elements.
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint8_t
 
 from node.engine.structures.members cimport Members
 from node.engine.commands.scan cimport Scan
@@ -17,3 +17,7 @@ cdef bint picks_fit(Session s, int64_t wanted) except -1
 cdef int reply_picked(Session s, Members *members, int64_t live, int64_t wanted, bint with_values) except -1
 # Like reply_picked, for a run. Each element takes one item of the run, or two if `paired` is set.
 cdef int reply_picked_of_run(Session s, Span run, int64_t live, int64_t wanted, bint paired, bint with_values) except -1
+# Returns where each of a run's `live` elements or pairs begins. The caller frees the array.
+cdef const uint8_t **places_in_run(Span run, int64_t live, bint paired) except NULL
+# Returns one of those places that the `drawn` earlier calls have not returned.
+cdef const uint8_t *draw_place(Session s, const uint8_t **places, int64_t drawn, int64_t live) noexcept

@@ -4,7 +4,7 @@ Both types use the same table when large. When small, a set has one item per ele
 SSCAN with a value after each name, and HRANDFIELD relates to SRANDMEMBER in the same way.
 """
 
-from libc.stdint cimport INT64_MIN, uint8_t, uint32_t
+from libc.stdint cimport INT64_MIN, uint32_t
 from libc.stdlib cimport free, malloc
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
@@ -99,31 +99,41 @@ cdef int reply_picked(Session s, Members *members, int64_t live, int64_t wanted,
     return 0
 
 
-cdef int reply_picked_of_run(Session s, Span run, int64_t live, int64_t wanted, bint paired, bint with_values) except -1:
+cdef const uint8_t **places_in_run(Span run, int64_t live, bint paired) except NULL:
     cdef const uint8_t **places = <const uint8_t **> malloc(<size_t> live * sizeof(const uint8_t *))
     cdef const uint8_t *at = run.at
-    cdef const uint8_t *end = run.at + run.len_bytes
-    cdef const uint8_t *swapped
-    cdef int64_t index, other, _picked
+    cdef int64_t index
     if places == NULL:
         raise MemoryError(f"no memory for the places of {live} elements")
-    try:
-        for index in range(live):
-            places[index] = at
+
+    for index in range(live):
+        places[index] = at
+        at = run_skip(at)
+        if paired:
             at = run_skip(at)
-            if paired:
-                at = run_skip(at)
-        if wanted < 0:
-            for _picked in range(-wanted):
-                _reply_at(s, places[sample_below(s.keyspace, live)], end, with_values)
-            return 0
-        for index in range(wanted):
-            # If all elements are wanted, keep their order, as Redis does.
-            other = index if wanted == live else index + sample_below(s.keyspace, live - index)
-            swapped = places[other]
-            places[other] = places[index]
-            places[index] = swapped
-            _reply_at(s, swapped, end, with_values)
+    return places
+
+
+cdef const uint8_t *draw_place(Session s, const uint8_t **places, int64_t drawn, int64_t live) noexcept:
+    cdef int64_t index = drawn + sample_below(s.keyspace, live - drawn)
+    cdef const uint8_t *place = places[index]
+    places[index] = places[drawn]
+    return place
+
+
+cdef int reply_picked_of_run(Session s, Span run, int64_t live, int64_t wanted, bint paired, bint with_values) except -1:
+    cdef const uint8_t **places = places_in_run(run, live, paired)
+    cdef const uint8_t *at
+    cdef int64_t index
+    try:
+        for index in range(abs(wanted)):
+            if wanted < 0:
+                at = places[sample_below(s.keyspace, live)]
+            elif wanted == live:  # keep their order, as Redis does
+                at = places[index]
+            else:
+                at = draw_place(s, places, index, live)
+            _reply_at(s, at, run.at + run.len_bytes, with_values)
     finally:
         free(places)
     return 0

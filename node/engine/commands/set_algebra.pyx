@@ -2,19 +2,20 @@
 
 A result that is returned goes into a buffer or a table first, because the reply starts with the count. A result that is stored
 is built as a new table of members, which then replaces the target in one step. That works whatever the target held, and
-even if it is one of the operands.
+even if it is one of the operands. Intsets are merged as numbers, without a table.
 """
 
-from libc.stdint cimport INT64_MAX, int64_t
+from libc.stdint cimport INT64_MAX, int64_t, uint8_t
 from libc.stdlib cimport free, malloc, qsort
 
 from node.engine.commands.temporary cimport free_temporary
 from node.engine.commands.common cimport read_key
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_draft, checkpoint_reply
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_draft, checkpoint_reply
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_type
-from node.engine.data.keyspace cimport Key
-from node.engine.structures.members cimport Members, members_count, members_prefetch, members_remove
+from node.engine.data.keyspace cimport EXPIRY_NONE, Key
+from node.engine.structures.intset cimport Intset, intset_at, intset_seek, sort_numbers
+from node.engine.structures.members cimport Members, members_count, members_prefetch, members_remove, members_reserve
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.resp cimport resp_bulk
 from node.engine.requests.session cimport Session
@@ -26,20 +27,25 @@ from node.engine.data.sets cimport (
     set_begin,
     set_count,
     set_has,
+    set_intset,
     set_members,
     set_put,
     set_store,
+    set_store_numbers,
 )
-from node.engine.memory.span cimport Span, span_is, span_to_int64
+from node.engine.memory.span cimport Span, int64_to_bytes, span_is, span_of, span_to_int64
 
 cdef struct Operand:
     Entry *entry  # NULL: no such key, or `cold_index` is set
     int64_t count
     int cold_index  # in argv, of a value that stays on disk until its turn; 0: none
+    Intset intset  # empty for a missing key
+    Py_ssize_t rank  # how far a merge of intsets has come
 
 
 cdef enum:
     COPIED_BYTES = 262144
+    SORTED_TOGETHER = 4096  # a union drops its repeated numbers when it has at least so many more
     COPY_LOOKUPS = 4  # copying a member and freeing it again counts as so many lookups
 
 # The destination of the result: a table of members if there is one, or else a buffer of bulk strings, or only the count.
@@ -48,6 +54,7 @@ cdef struct Results:
     int64_t limit  # stop after this many results
     Buf *buf
     Members *members
+    Buf *numbers  # for a result that is stored; a merge of intsets puts it here instead of into `members`
 
 
 cdef int _add(Session s, Results *results, Span member) except -1:
@@ -58,6 +65,14 @@ cdef int _add(Session s, Results *results, Span member) except -1:
         checkpoint_draft(member.len_bytes, results.buf.used_bytes)
         return resp_bulk(results.buf, member)
     return 0
+
+
+cdef inline int _add_number(Session s, Results *results, int64_t number) except -1:
+    cdef uint8_t digits[24]
+    if results.buf != NULL:
+        return _add(s, results, span_of(digits, int64_to_bytes(number, digits)))
+    results.count += 1
+    return 0 if results.numbers == NULL else buf_append(results.numbers, &number, sizeof(int64_t))
 
 
 # --- operands ------------------------------------------------------------------------------------------
@@ -82,7 +97,7 @@ cdef Operand *_operands(Session s, int first, int count, bint in_turn) except? N
             else:
                 entry = read_key(s, &key)
             is_set = entry == NULL or entry_type(entry) == TYPE_SET
-            operands[index] = Operand(entry, set_count(entry) if is_set and entry != NULL else 0, 0)
+            operands[index] = Operand(entry, set_count(entry) if is_set and entry != NULL else 0, 0, Intset(NULL, 0, 1), 0)
             if copy != NULL:
                 s.keyspace.free_copy(copy)
                 operands[index].entry, operands[index].cold_index = NULL, first + index
@@ -100,6 +115,65 @@ cdef int _compare_operands(const void *left, const void *right) noexcept nogil:
     cdef int64_t first = (<const Operand *> left).count
     cdef int64_t second = (<const Operand *> right).count
     return (first > second) - (first < second)
+
+
+# --- intsets ---------------------------------------------------------------------------------------------
+
+# Whether every operand is an intset or missing. Opens them.
+cdef bint _open_intsets(Operand *operands, int count) noexcept:
+    cdef int index
+    for index in range(count):
+        if operands[index].cold_index > 0:
+            return False
+        if operands[index].entry != NULL and not set_intset(operands[index].entry, &operands[index].intset):
+            return False
+    return True
+
+
+# Keeps the numbers of the first operand that all others have, or else those that none has.
+cdef int _filter_numbers(Session s, Operand *operands, int count, bint in_all, Results *results) except -1:
+    cdef Py_ssize_t rank
+    cdef int64_t number
+    cdef int other
+    for rank in range(operands[0].intset.count):
+        if results.count == results.limit:
+            break
+        checkpoint(ITEM_WORK)
+        number = intset_at(&operands[0].intset, rank)
+
+        for other in range(1, count):
+            checkpoint(ITEM_WORK)
+            if intset_seek(&operands[other].intset, number, &operands[other].rank) != in_all:
+                break
+        else:
+            _add_number(s, results, number)
+    return 0
+
+
+# Sorts whenever the numbers have doubled, so that a thousand equal operands need no more memory than a few.
+cdef int _unite_numbers(Session s, Operand *operands, int count, Results *results) except -1:
+    cdef Buf numbers = Buf(NULL, 0, 0)
+    cdef Py_ssize_t rank, total = 0, distinct = 0
+    cdef int64_t number
+    cdef int index
+    try:
+        for index in range(count):
+            for rank in range(operands[index].intset.count):
+                checkpoint(ITEM_WORK)
+                number = intset_at(&operands[index].intset, rank)
+                buf_append(&numbers, &number, sizeof(int64_t))
+            total += operands[index].intset.count
+
+            if index == count - 1 or total > 2 * distinct + SORTED_TOGETHER:
+                total = distinct = sort_numbers(<int64_t *> numbers.data, total)
+                numbers.used_bytes = distinct * sizeof(int64_t)
+
+        for rank in range(distinct):
+            checkpoint(ITEM_WORK)
+            _add_number(s, results, (<int64_t *> numbers.data)[rank])
+    finally:
+        buf_free(&numbers)
+    return 0
 
 
 # --- the three operations --------------------------------------------------------------------------------
@@ -121,6 +195,9 @@ cdef int _intersect(Session s, Operand *operands, int count, Results *results) e
     qsort(operands, count, sizeof(Operand), _compare_operands)
     if operands[0].entry == NULL:
         return 0
+    if _open_intsets(operands, count):
+        return _filter_numbers(s, operands, count, True, results)
+
     elements_begin(operands[0].entry, &elements)
     while results.count < results.limit and elements_next(&elements, &member):
         checkpoint(LOOKUP_WORK + member.len_bytes)
@@ -159,6 +236,9 @@ cdef int _add_operand(Session s, const Operand *operand, Results *results) excep
 # A single operand has no duplicates, so a table is needed only for two or more.
 cdef int _unite(Session s, Operand *operands, int count, Results *results) except -1:
     cdef int index, present = 0
+    if _open_intsets(operands, count):
+        return _unite_numbers(s, operands, count, results)
+
     for index in range(count):
         present += operands[index].count > 0
     if results.members == NULL and present > 1:
@@ -186,6 +266,9 @@ cdef int _subtract(Session s, Operand *operands, int count, Results *results) ex
         total += COPY_LOOKUPS * operands[0].count
     if total < operands[0].count * (count - 1) // 2 and (results.members != NULL or set_members(operands[0].entry) != NULL):
         return _subtract_from_copy(s, operands, count, results)
+    if _open_intsets(operands, count):
+        return _filter_numbers(s, operands, count, False, results)
+
     elements_begin(operands[0].entry, &elements)
     while elements_next(&elements, &member):
         checkpoint(LOOKUP_WORK + member.len_bytes)
@@ -224,7 +307,7 @@ ctypedef int (*algebra_fn)(Session s, Operand *operands, int count, Results *res
 cdef int _answer(Session s, algebra_fn function) except -1:
     cdef Operand *operands = _operands(s, 1, s.argc - 1, function == _unite)
     cdef Buf buf = Buf(NULL, 0, 0)
-    cdef Results results = Results(0, INT64_MAX, &buf, NULL)
+    cdef Results results = Results(0, INT64_MAX, &buf, NULL, NULL)
     cdef Elements elements
     cdef Span member
     cdef Py_ssize_t at
@@ -250,28 +333,48 @@ cdef int _answer(Session s, algebra_fn function) except -1:
     return 0
 
 
+# Stores the result unless it is empty, and returns its size.
+cdef int64_t _store_results(Session s, Key *key, Results *results) except -1:
+    cdef int64_t *numbers = <int64_t *> results.numbers.data
+    cdef Members *members = results.members
+    cdef uint8_t digits[24]
+    cdef int64_t index, count
+    if 0 < results.count <= s.keyspace.limits.set_sorted_members:
+        set_store_numbers(s.keyspace, s.database, key, numbers, results.count, EXPIRY_NONE)
+        return results.count
+
+    if results.count > 0:
+        members_reserve(&s.keyspace.store, members, results.count)
+    for index in range(results.count):
+        checkpoint(LOOKUP_WORK)
+        set_put(s.keyspace, members, span_of(digits, int64_to_bytes(numbers[index], digits)))
+
+    count = members_count(members)
+    if count > 0:
+        results.members = NULL
+        set_store(s.keyspace, s.database, key, members)
+    return count
+
+
 cdef int _store(Session s, algebra_fn function) except -1:
     cdef Key key = s.key_at(1)
     cdef Operand *operands = _operands(s, 2, s.argc - 2, function == _unite)
-    cdef Results results = Results(0, INT64_MAX, NULL, NULL)
-    cdef Members *members
+    cdef Buf numbers = Buf(NULL, 0, 0)
+    cdef Results results = Results(0, INT64_MAX, NULL, NULL, &numbers)
     cdef int64_t count
     if operands == NULL:
         return 0
+
     try:
         results.members = set_begin(s.keyspace)
         function(s, operands, s.argc - 2, &results)
-        members = results.members
-        count = members_count(members)
-        if count > 0:
-            results.members = NULL
-            set_store(s.keyspace, s.database, &key, members)
-            s.changed(1)
-        elif s.keyspace.remove(s.database, &key):
+        count = _store_results(s, &key, &results)
+        if count > 0 or s.keyspace.remove(s.database, &key):
             s.changed(1)
     finally:
         if results.members != NULL:
             free_temporary(&s.keyspace.store, &results.members.head)
+        buf_free(&numbers)
         free(operands)
     return s.reply_int64(count)
 
@@ -319,7 +422,7 @@ cdef int _sintercard(Session s) except -1:
     operands = _operands(s, 2, <int> key_count, False)
     if operands == NULL:
         return 0
-    results = Results(0, limit if limit > 0 else INT64_MAX, NULL, NULL)
+    results = Results(0, limit if limit > 0 else INT64_MAX, NULL, NULL, NULL)
     try:
         _intersect(s, operands, <int> key_count, &results)
     finally:

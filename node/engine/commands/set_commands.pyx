@@ -5,16 +5,28 @@ or as DEL if it popped them all.
 """
 
 from libc.stdint cimport int64_t, uint8_t
+from libc.stdlib cimport free
+from libc.string cimport memmove, memset
 
 from node.engine.commands.common cimport effect_delete, find_typed, read_typed
+from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_key, entry_run, entry_type
 from node.engine.data.keyspace cimport Edit, Key
+from node.engine.structures.intset cimport Intset, intset_at
 from node.engine.structures.members cimport Members, members_random, members_remove
 from node.engine.commands.field_expiry cimport begin_effects
-from node.engine.commands.picks cimport picks_fit, picks_wanted, reply_picked, reply_picked_of_run, reply_walked
+from node.engine.commands.picks cimport (
+    draw_place,
+    picks_fit,
+    picks_wanted,
+    places_in_run,
+    reply_picked,
+    reply_picked_of_run,
+    reply_walked,
+)
 from node.engine.requests.registry cimport Registry
-from node.engine.memory.run cimport Item, item_text, run_at, run_next
+from node.engine.memory.run cimport Item, item_text, run_at, run_next, run_skip
 from node.engine.data.sample cimport sample_below, sample_one
 from node.engine.commands.scan cimport SCANS_ELEMENTS, Scan, scan_cursor, scan_options, scan_reply, scan_wants
 from node.engine.requests.session cimport Session
@@ -25,13 +37,18 @@ from node.engine.data.sets cimport (
     set_add,
     set_count,
     set_has,
+    set_intset,
     set_members,
     set_remove,
+    set_rewrite,
 )
-from node.engine.memory.span cimport Span, span_to_int64
+from node.engine.memory.span cimport Span, int64_to_bytes, span_of, span_to_int64
 
 cdef enum:
     POPPED_TOGETHER = 256  # members per replicated SREM; a command cannot halt within one
+    POPPED_SINGLY_MAX = 4  # more members leave a small set in one pass
+    POPPED = 0xFF  # marks their bytes; no element begins with it
+    DRAWN_MAX = 64
 
 
 # --- helpers -------------------------------------------------------------------------------------------
@@ -41,6 +58,15 @@ cdef inline Span _member_at(Span run, const uint8_t *at, uint8_t *digits) noexce
     cdef Item item
     run_next(at, run.at + run.len_bytes, &item)
     return item_text(&item, digits)
+
+
+# Returns a random member of a small set of `count`.
+cdef Span _random_of_run(Session s, Entry *entry, int64_t count, uint8_t *digits) noexcept:
+    cdef Py_ssize_t index = <Py_ssize_t> sample_below(s.keyspace, count)
+    cdef Intset intset
+    if set_intset(entry, &intset):
+        return span_of(digits, int64_to_bytes(intset_at(&intset, index), digits))
+    return _member_at(entry_run(entry), run_at(entry_run(entry), index), digits)
 
 
 # --- adding and removing -------------------------------------------------------------------------------
@@ -158,7 +184,7 @@ cdef int _srandmember(Session s) except -1:
     cdef Entry *entry = NULL
     cdef int64_t wanted = 1, count
     cdef uint8_t digits[24]
-    cdef Span run
+    cdef Intset intset
     if s.argc > 3:
         return s.reply_syntax_error()
     if s.argc == 3:
@@ -172,17 +198,38 @@ cdef int _srandmember(Session s) except -1:
     if s.argc == 2:
         if set_members(entry) != NULL:
             return s.reply_bulk(entry_key(sample_one(s.keyspace, set_members(entry))))
-        run = entry_run(entry)
-        return s.reply_bulk(_member_at(run, run_at(run, <Py_ssize_t> sample_below(s.keyspace, count)), digits))
+        return s.reply_bulk(_random_of_run(s, entry, count, digits))
     if not picks_fit(s, wanted):
         return 0
     if wanted >= count:
         s.reply_array(count)
         return _reply_members(s, entry)
     s.reply_array(abs(wanted))
+    if set_intset(entry, &intset) and wanted <= min(count // 2, <int64_t> DRAWN_MAX):
+        return _reply_drawn(s, &intset, wanted)
     if set_members(entry) == NULL:
         return reply_picked_of_run(s, entry_run(entry), count, wanted, False, False)
     return reply_picked(s, set_members(entry), count, wanted, False)
+
+
+# Draws numbers without a pass over the intset. A positive count draws again after a repetition.
+cdef int _reply_drawn(Session s, const Intset *intset, int64_t wanted) except -1:
+    cdef int64_t drawn[DRAWN_MAX]
+    cdef uint8_t digits[24]
+    cdef int64_t number, earlier, count = 0
+    while count < abs(wanted):
+        number = intset_at(intset, <Py_ssize_t> sample_below(s.keyspace, intset.count))
+        if wanted > 0:
+            drawn[count] = number
+            earlier = 0
+            while drawn[earlier] != number:
+                earlier += 1
+            if earlier < count:
+                continue
+
+        s.reply_bulk(span_of(digits, int64_to_bytes(number, digits)))
+        count += 1
+    return 0
 
 
 # --- taking out at random ------------------------------------------------------------------------------
@@ -221,6 +268,8 @@ cdef int _spop(Session s) except -1:
     s.changed(wanted)
     if wanted > POPPED_TOGETHER:
         begin_effects(s)
+    if wanted > POPPED_SINGLY_MAX and set_members(entry) == NULL:
+        return _pop_from_run(s, &key, entry, count, wanted)
     return _pop(s, &key, entry, count, wanted)
 
 
@@ -228,7 +277,7 @@ cdef int _spop(Session s) except -1:
 cdef int _pop(Session s, Key *key, Entry *entry, int64_t count, int64_t wanted) except -1:
     cdef Members *members = set_members(entry)
     cdef uint8_t digits[24]
-    cdef Span member, run
+    cdef Span member
     cdef bint removed = False
     cdef int64_t index
     cdef Edit edit
@@ -253,12 +302,55 @@ cdef int _pop(Session s, Key *key, Entry *entry, int64_t count, int64_t wanted) 
         if members != NULL:
             member = entry_key(members_random(members, s.keyspace.random()))
         else:
-            run = entry_run(entry)
-            member = _member_at(run, run_at(run, <Py_ssize_t> sample_below(s.keyspace, count - index)), digits)
+            member = _random_of_run(s, entry, count - index, digits)
         s.reply_bulk(member)
         s.effect_arg(member)
         entry = set_remove(s.keyspace, s.database, key, entry, member, &removed)
     return 0
+
+
+# The same for some of a small set's members. They are struck out in a copy of its run.
+cdef int _pop_from_run(Session s, Key *key, Entry *entry, int64_t count, int64_t wanted) except -1:
+    cdef Span run = entry_run(entry)
+    cdef const uint8_t **places = places_in_run(run, count, False)
+    cdef Buf rest = Buf(NULL, 0, 0)
+    cdef const uint8_t *at
+    cdef uint8_t digits[24]
+    cdef Span member
+    cdef int64_t index
+    try:
+        buf_append(&rest, run.at, run.len_bytes)
+        for index in range(wanted):
+            if index % POPPED_TOGETHER == 0:
+                _effect_srem(s, key, min(wanted - index, <int64_t> POPPED_TOGETHER))
+            at = draw_place(s, places, index, count)
+            member = _member_at(run, at, digits)
+            s.reply_bulk(member)
+            s.effect_arg(member)
+            memset(rest.data + (at - run.at), POPPED, <size_t> (run_skip(at) - at))
+
+        set_rewrite(s.keyspace, s.database, key, entry, _close_gaps(&rest))
+    finally:
+        buf_free(&rest)
+        free(places)
+    return 0
+
+
+cdef Span _close_gaps(Buf *run) noexcept:
+    cdef const uint8_t *at = run.data
+    cdef const uint8_t *end = run.data + run.used_bytes
+    cdef const uint8_t *kept
+    cdef Py_ssize_t len_bytes = 0
+    while at < end:
+        kept = at
+        while at < end and at[0] != POPPED:
+            at = run_skip(at)
+        memmove(run.data + len_bytes, kept, <size_t> (at - kept))
+        len_bytes += at - kept
+
+        while at < end and at[0] == POPPED:
+            at += 1
+    return span_of(run.data, len_bytes)
 
 
 # --- walking -------------------------------------------------------------------------------------------

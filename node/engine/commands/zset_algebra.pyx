@@ -11,7 +11,7 @@ from node.engine.commands.temporary cimport free_temporary
 from node.engine.commands.common cimport effect_delete, read_key
 from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
-from node.engine.memory.buf cimport Buf, buf_free, buf_reserve
+from node.engine.memory.buf cimport Buf, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -20,14 +20,12 @@ from node.engine.memory.entry cimport (
     TYPE_ZSET,
     Entry,
     entry_encoding,
-    entry_object,
     entry_run,
     entry_set_int64,
     entry_type,
 )
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.structures.members cimport (
-    Members,
     members_count,
     members_find,
     members_prefetch,
@@ -37,8 +35,8 @@ from node.engine.structures.members cimport (
 )
 from node.engine.structures.object cimport Object
 from node.engine.requests.registry cimport Registry
-from node.engine.memory.run cimport Item, item_of, run_find
 from node.engine.requests.session cimport Session
+from node.engine.data.sets cimport set_count, set_has
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes
 from node.engine.memory.span cimport Span, span_is, span_of
 from node.engine.structures.zset cimport (
@@ -47,14 +45,14 @@ from node.engine.structures.zset cimport (
     Zset,
     double_bits,
     member_score,
-    pair_bytes,
-    pair_write,
+    pair_find,
     sorted_open,
     sorted_score,
     walk_begin,
     walk_next,
     zset_index,
     zset_new,
+    zset_to_run,
 )
 from node.engine.commands.list_commands cimport whole_number
 from node.engine.commands.zset_edit cimport double_at, is_portable_number, reply_scored_count, reply_with_score
@@ -130,7 +128,7 @@ cdef bint _read_merge(Session s, Merge *merge, int count_index, bint storing, bi
             entry = read_key(s, &key)
         has_members = entry != NULL and (entry_type(entry) == TYPE_ZSET or entry_type(entry) == TYPE_SET)
         if has_members:
-            merge.source[index].count = contents_count(entry)
+            merge.source[index].count = set_count(entry) if entry_type(entry) == TYPE_SET else contents_count(entry)
         if copy != NULL:
             s.keyspace.free_copy(copy)
             merge.source[index].cold_index = count_index + 1 + index
@@ -200,19 +198,17 @@ cdef inline double _aggregate(int how, double own, double other) noexcept nogil:
 
 # Looks up a member's score in one input. Members of a plain set have the score 1.
 cdef bint _find(Session s, const Source *source, Span member, double *score) noexcept:
+    cdef const uint8_t *following
     cdef Sorted zset
-    cdef Item item
-    cdef Py_ssize_t index
     if source.entry == NULL:
         return False
-    if entry_type(source.entry) == TYPE_ZSET:
-        sorted_open(&zset, source.entry)
-        return sorted_score(&s.keyspace.store, &zset, member, score)
-    score[0] = 1
-    if entry_encoding(source.entry) == ENCODING_RAW:
-        item = item_of(member)
-        return run_find(entry_run(source.entry), &item, 0, 1, &index) != NULL
-    return members_find(&s.keyspace.store, <Members *> entry_object(source.entry), member) != NULL
+    if entry_type(source.entry) == TYPE_SET:
+        score[0] = 1
+        return set_has(s.keyspace, source.entry, member)
+    if entry_encoding(source.entry) == ENCODING_RAW:  # sorted_open would count the run for each member
+        return pair_find(entry_run(source.entry), member, &following, score) != NULL
+    sorted_open(&zset, source.entry)
+    return sorted_score(&s.keyspace.store, &zset, member, score)
 
 
 cdef int _keep(Session s, Zset *result, Span member, double score) except -1:
@@ -286,7 +282,9 @@ cdef int64_t _intersect(Session s, const Merge *merge, Zset *result) except -1:
         common = True
         for index in range(1, merge.source_count):
             checkpoint(LOOKUP_WORK + element.name.len_bytes)
-            if not _find(s, &merge.source[index], element.name, &other):
+            if merge.source[index].entry == merge.source[0].entry:
+                other = element.score
+            elif not _find(s, &merge.source[index], element.name, &other):
                 common = False
                 break
             score = _aggregate(merge.aggregate, score, _weighed(merge, index, other))
@@ -311,6 +309,8 @@ cdef int _subtract(Session s, const Merge *merge, Zset *result) except -1:
     if merge.source[0].entry == NULL:
         return 0
     for index in range(merge.source_count):
+        if index > 0 and merge.source[index].entry == merge.source[0].entry:
+            return 0
         by_lookup += merge.source[0].count
         by_removing += merge.source[index].count
     _open(&contents, &merge.source[0], &element)
@@ -339,26 +339,6 @@ cdef int _subtract(Session s, const Merge *merge, Zset *result) except -1:
 
 # --- commands --------------------------------------------------------------------------------------------
 
-# Writes the members in their order, so that none has to be searched for or moved. False: one is too long for a run.
-cdef bint _write_run(Session s, Zset *result, Buf *run) except -1:
-    cdef Sorted zset
-    cdef Walk walk
-    cdef Py_ssize_t len_bytes
-    zset.large = result
-    zset.count = members_count(&result.members)
-    zset.run = span_of(NULL, 0)
-    walk_begin(&walk, &zset, 0, False)
-    while walk_next(&walk):
-        checkpoint(LOOKUP_WORK)
-        if walk.member.len_bytes > s.keyspace.limits.zset_run_value_bytes:
-            return False
-        len_bytes = pair_bytes(walk.member, walk.score)
-        buf_reserve(run, len_bytes)
-        pair_write(run.data + run.used_bytes, walk.member, walk.score)
-        run.used_bytes += len_bytes
-    return True
-
-
 # Stores the result. The keyspace takes ownership of a large result, and made[0] is then set to NULL.
 cdef int _store(Session s, Key target, Zset **made) except -1:
     cdef Zset *result = made[0]
@@ -369,7 +349,7 @@ cdef int _store(Session s, Key target, Zset **made) except -1:
             s.changed(1)
         return s.reply_int64(0)
     try:
-        if count <= s.keyspace.limits.zset_run_members and _write_run(s, result, &run):
+        if count <= s.keyspace.limits.zset_run_members and zset_to_run(result, s.keyspace.limits.zset_run_value_bytes, &run):
             s.keyspace.put_run(s.database, &target, TYPE_ZSET, span_of(run.data, run.used_bytes), EXPIRY_NONE)
         else:
             made[0] = NULL

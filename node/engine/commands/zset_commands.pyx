@@ -8,7 +8,7 @@ from libc.stdlib cimport free, malloc
 
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_key
-from node.engine.commands.picks cimport picks_fit, picks_wanted
+from node.engine.commands.picks cimport picks_fit, picks_wanted, places_in_run
 from node.engine.requests.registry cimport Registry
 from node.engine.commands.scan cimport SCANS_ZSET, Scan, scan_begin_members, scan_cursor, scan_members, scan_options, scan_reply, scan_wants
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes, double_to_long_bytes
@@ -271,7 +271,7 @@ cdef int _reply_some(Session s, const Sorted *zset, int64_t count, bint with_sco
     cdef Walk walk
     cdef int64_t rank, left = zset.count
     cdef set picked
-    if count < zset.count // NEAR_RANKS:
+    if zset.large != NULL and count < zset.count // NEAR_RANKS:
         picked = set()
         while len(picked) < count:
             checkpoint(LOOKUP_WORK)
@@ -291,9 +291,29 @@ cdef int _reply_some(Session s, const Sorted *zset, int64_t count, bint with_sco
     return 0
 
 
+# Writes `count` random members, which may repeat.
+cdef int _reply_repeating(Session s, const Sorted *zset, int64_t count, bint with_scores) except -1:
+    cdef const uint8_t **places = NULL
+    cdef Sorted rest = zset[0]
+    cdef int64_t rank, _left
+    if zset.large == NULL:  # a run would be walked for each rank
+        places = places_in_run(zset.run, zset.count, True)
+
+    try:
+        for _left in range(count):
+            rank = <int64_t> (s.keyspace.random() % <uint64_t> zset.count)
+            if places != NULL:
+                rest.run = span_of(places[rank], zset.run.at + zset.run.len_bytes - places[rank])
+                rank = 0
+            _reply_ranked(s, &rest, rank, with_scores)
+    finally:
+        free(places)
+    return 0
+
+
 cdef int _zrandmember(Session s) except -1:
     cdef Sorted zset
-    cdef int64_t count = 0, _left
+    cdef int64_t count = 0
     cdef bint with_scores = s.argc == 4
     if s.argc > 2:
         if not picks_wanted(s, &count):
@@ -313,11 +333,8 @@ cdef int _zrandmember(Session s) except -1:
     if not picks_fit(s, count):
         return 0
     if count < 0:
-        count = -count
-        reply_scored_count(s, count, with_scores)
-        for _left in range(count):
-            _reply_ranked(s, &zset, <int64_t> (s.keyspace.random() % <uint64_t> zset.count), with_scores)
-        return 0
+        reply_scored_count(s, -count, with_scores)
+        return _reply_repeating(s, &zset, -count, with_scores)
     count = min(count, zset.count)
     reply_scored_count(s, count, with_scores)
     return _reply_some(s, &zset, count, with_scores)

@@ -19,7 +19,7 @@ A segment with impossible counts is reported but not entered, because reading it
 
 from collections import Counter
 
-from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp
 
@@ -35,6 +35,7 @@ from node.engine.memory.entry cimport (
     ENCODING_OBJECT,
     ENCODING_RAW,
     ENTRY_HAS_EXPIRY,
+    ENTRY_SORTED,
     ENTRY_TAGGED,
     TYPE_HASH,
     TYPE_JSON,
@@ -64,7 +65,7 @@ from node.engine.structures.large cimport object_held_bytes
 from node.engine.memory.lines cimport heap_lines_bytes
 from node.engine.structures.members cimport Members, members_count, members_find, members_held_bytes, members_walk
 from node.engine.structures.object cimport Object
-from node.engine.memory.run cimport run_count
+from node.engine.memory.run cimport RUN_INTEGER, Item, run_next, run_skip
 from node.engine.structures.stream cimport Stream
 from node.engine.structures.tier_space cimport TierSpace
 from node.engine.memory.span cimport Span
@@ -101,6 +102,29 @@ cdef bint _is_known(int type, int encoding) noexcept:
     if is_module_type(type):
         return encoding == ENCODING_OBJECT or (encoding == ENCODING_RAW and module_type(type).save_run != NULL)
     return type in (TYPE_LIST, TYPE_SET, TYPE_ZSET, TYPE_HASH) and encoding in (ENCODING_RAW, ENCODING_OBJECT)
+
+
+# Whether the run has elements, and all can be read. Those of an intset must also ascend, and have one size.
+cdef bint _is_sound_run(const Entry *entry) noexcept:
+    cdef Span run = entry_run(entry)
+    cdef const uint8_t *at = run.at
+    cdef const uint8_t *end = run.at + run.len_bytes
+    cdef const uint8_t *following
+    cdef int64_t previous = 0
+    cdef Item item
+    while at != end:
+        following = run_next(at, end, &item)
+        if following == NULL:
+            return False
+
+        if entry_type(entry) == TYPE_SET and entry.flags & ENTRY_SORTED:
+            if item.kind != RUN_INTEGER or following - at != run_skip(run.at) - run.at:
+                return False
+            if at != run.at and item.integer <= previous:
+                return False
+            previous = item.integer
+        at = following
+    return run.len_bytes > 0
 
 
 cdef class _Audit:
@@ -324,7 +348,7 @@ cdef class _Audit:
             self.report("an entry whose window or tag is not its hash's")
         if not _is_known(entry_type(entry), entry_encoding(entry)):
             self.report(f"an entry of type {entry_type(entry)}, encoding {entry_encoding(entry)}")
-        elif entry_encoding(entry) == ENCODING_RAW and TYPE_LIST <= entry_type(entry) <= TYPE_HASH and run_count(entry_run(entry)) < 1:
+        elif entry_encoding(entry) == ENCODING_RAW and TYPE_LIST <= entry_type(entry) <= TYPE_HASH and not _is_sound_run(entry):
             self.report(f"an entry of type {entry_type(entry)} whose run is empty or damaged")
         if word[0] & 0xFFFFFFFFFFFFULL != entry_bits(entry):
             self.report("a word and its entry disagree about an expiry or a pointer")

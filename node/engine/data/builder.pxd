@@ -6,6 +6,7 @@ from node.engine.data.keyspace cimport Key, Keyspace
 from node.engine.data.lists cimport ListMaking
 from node.engine.structures.object cimport Object
 from node.engine.memory.run cimport Item
+from node.engine.structures.run_index cimport RunIndex
 from node.engine.memory.span cimport Span
 from node.engine.structures.module_type cimport ModuleLoader
 
@@ -15,9 +16,13 @@ cdef class Builder:
     cdef readonly int64_t count  # elements so far
     cdef int type
     cdef Buf run  # the elements, while the collection is small
-    cdef bint sorted  # the set holds only integers so far, and will be stored sorted
+    cdef RunIndex names  # of `run`
+    cdef Buf numbers  # sets: the members as int64, while all are integers. While they also ascend, `run` stays empty
+    cdef bint has_text  # sets: not all members are integers
     cdef Object *object  # owned; the structure, once the collection is large
     cdef double highest_score  # sorted sets: the highest score so far
+    cdef Py_ssize_t last_pair_offset  # sorted sets: in `run`
+    cdef bint is_unordered  # sorted sets: small, but in a structure because the members came out of order
     cdef ListMaking items  # lists: the items, as a run or as chunks
     cdef ModuleLoader loader  # module types: holds the value; otherwise None
 
@@ -25,14 +30,15 @@ cdef class Builder:
     # Each returns 0 if the element is a duplicate.
     cdef bint add_field(self, Span field, Span value, int64_t expiry_ms) except -1
     cdef bint add_member(self, Span member) except -1
+    cdef bint add_number(self, int64_t member) except -1
     cdef bint add_item(self, Span item) except -1
     # Fastest in (score, member) order, but any order works.
     cdef bint add_scored(self, Span member, double score) except -1
     # Stores the collection under this key, replacing any old value. Returns 0 if the collection is empty.
     cdef bint finish(self, int database, Key *key, int64_t expire_ms) except -1
     cdef int drop(self) noexcept
-    cdef int _append(self, const Item *item) except -1
-    cdef int _put(self, Span name, int encoding, Span value, int64_t expiry_ms) except -1
-    cdef int _sort(self) except -1
+    cdef bint _append(self, const Item *name, const Item *value) except -1
+    cdef bint _put(self, Span name, int encoding, Span value, int64_t expiry_ms) except -1
     cdef int _grow_up(self) except -1
-    cdef int _insert_pair(self, Span member, double score) except -1
+    cdef bint _add_to_set(self, Span member, const Item *item) except -1
+    cdef bint _follows_last_pair(self, Span member, double score) noexcept

@@ -173,6 +173,7 @@ cdef Entry *hash_make_large(Keyspace keyspace, int database, Key *key, Entry *en
     try:
         fields_begin(entry, &fields)
         while fields_next(keyspace, &fields, &name, &value):
+            checkpoint_quietly(LOOKUP_WORK + name.len_bytes + value.len_bytes)
             _put_member(keyspace, members, name, value, FIELD_NO_EXPIRY)
     except BaseException:
         keyspace.release_value(&members.head)
@@ -230,6 +231,7 @@ cdef Entry *_create_run(
     created[0] = 0
     try:
         for index in range(pair_count):
+            checkpoint_quietly(LOOKUP_WORK)
             field = item_of(pairs[2 * index])
             value = item_of(pairs[2 * index + 1])
             at = <uint8_t *> run_find(span_of(run, end - run), &field, 0, 2, &which)

@@ -743,11 +743,14 @@ cdef class ValueReader:
                     got = -1
             if got == -1:
                 raise self._damage(f"a packed {KIND_NAMES[self._kind]} of {blob.len_bytes} bytes is damaged")
-            if self._builder.type == TYPE_ZSET:
+            if form == PACKED_INTSET:
+                if not self._builder.add_number(item.integer):
+                    raise self._damage(f"b'{item.integer}' is twice in a set")
+            elif self._builder.type == TYPE_ZSET:
                 text = item_text(&item, scratch)
                 self._first.used_bytes = 0
                 buf_append(&self._first, text.at, text.len_bytes)
-                score = self._score_of(item_text(&other, other_scratch))
+                score = <double> other.integer if other.kind == RUN_INTEGER else self._score_of(other.text)
                 self._add_score(score)
             elif self._builder.type == TYPE_HASH:
                 self._add(item_text(&item, scratch), item_text(&other, other_scratch))

@@ -1,7 +1,8 @@
 """Encodes one value in the RDB format that rdb.pyx describes.
 
 Collections are written element by element, in the plain types that every Redis can read (1, 2, 4 and 5). The reader then chooses
-its own encoding. There are two exceptions. A hash with expiring fields has no older type than that of Redis 7.4 or Valkey 9. A
+its own encoding. There are three exceptions. An intset is type 11, which every Redis reads too, and much faster.
+A hash with expiring fields has no older type than that of Redis 7.4 or Valkey 9. A
 stream is type 19 (Redis 7.0), because the older type lacks how many entries a group has read. Unlike the type of 7.2, it lacks a
 consumer's last active time (rdb_stream.pyx). Only a stream with idempotency data is type 26 (Redis 8.6).
 
@@ -11,10 +12,10 @@ consumer's last active time (rdb_stream.pyx). Only a stream with idempotency dat
 Source: https://rdb.fnordig.de/file_format.html, and files written by redis-server.
 """
 
-from libc.stdint cimport int8_t, int16_t, int32_t
+from libc.stdint cimport INT16_MAX, INT32_MAX, int8_t, int16_t, int32_t, uint32_t
 from libc.string cimport memcpy
 
-from node.engine.memory.buf cimport buf_append
+from node.engine.memory.buf cimport buf_append, buf_reserve
 from node.engine.data.contents cimport Contents, Element, contents_count, contents_next, contents_open
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.long_copy cimport PIECE_BYTES
@@ -37,6 +38,8 @@ from node.engine.memory.entry cimport (
     entry_type,
     is_module_type,
 )
+from node.engine.structures.intset cimport Intset, intset_at
+from node.engine.data.sets cimport set_intset
 from node.engine.memory.lzf cimport LZF_PACK_MAX, lzf_pack
 from node.engine.structures.members cimport Members
 from node.engine.data.rdb_stream cimport write_stream
@@ -56,6 +59,7 @@ cdef enum:
     KIND_HASH = 4
     KIND_ZSET = 5
     KIND_MODULE = 7
+    KIND_INTSET = 11
     KIND_STREAM = 19
     KIND_IDEMPOTENT_STREAM = 26
     KIND_VALKEY_HASH = 22
@@ -67,6 +71,7 @@ cdef enum:
     PACKED_FROM_BYTES = 21
     PACKED_GAIN_BYTES = 4
     ELEMENTS_PER_STEP = 1000
+    BLOB_NUMBERS_MAX = 1 << 20
 
 cdef uint8_t _packed[LZF_PACK_MAX]
 
@@ -151,10 +156,18 @@ cdef bint kind_lapses(int kind) noexcept:
     return kind == KIND_EXPIRING_HASH or kind == KIND_VALKEY_HASH
 
 
+# A reader holds a whole blob at once, so a huge intset goes member by member.
+cdef bint _is_written_as_intset(const Entry *entry, Intset *intset) noexcept:
+    return set_intset(<Entry *> entry, intset) and intset.count <= BLOB_NUMBERS_MAX
+
+
 cdef int value_kind(const Entry *entry, int form) except -1:
     cdef int type = entry_type(entry)
+    cdef Intset intset
     if type == TYPE_STRING:
         return KIND_STRING
+    if type == TYPE_SET and _is_written_as_intset(entry, &intset):
+        return KIND_INTSET
     if type == TYPE_STREAM and (<Stream *> entry_object(entry)).idempotency != NULL:
         return KIND_IDEMPOTENT_STREAM
     return large_kind(type, _earliest_ms(entry), form)
@@ -220,6 +233,26 @@ cdef int _write_list(Buf *out, const Entry *entry, int form) except -1:
     return 0
 
 
+# The blob is the width of a number and their count, four bytes each, and then the numbers.
+cdef int _write_intset(Buf *out, const Intset *intset) except -1:
+    cdef int64_t lowest = intset_at(intset, 0), highest = intset_at(intset, intset.count - 1)
+    cdef int64_t number, largest = max(~lowest, highest)
+    cdef uint32_t width = 2 if largest <= INT16_MAX else 4 if largest <= INT32_MAX else 8
+    cdef uint32_t count = <uint32_t> intset.count
+    cdef Py_ssize_t rank
+    write_length(out, 8 + <uint64_t> width * count)
+    buf_append(out, &width, 4)
+    buf_append(out, &count, 4)
+
+    # Each number is copied whole, and the next one overwrites what is too much.
+    buf_reserve(out, width * intset.count + sizeof(int64_t))
+    for rank in range(intset.count):
+        number = intset_at(intset, rank)
+        memcpy(out.data + out.used_bytes + rank * width, &number, sizeof(int64_t))
+    out.used_bytes += width * intset.count
+    return 0
+
+
 # Writes the members in order, so that the reader can append to its index without searching.
 cdef int _write_sorted_set(Buf *out, const Entry *entry, int form) except -1:
     cdef Sorted zset
@@ -268,6 +301,7 @@ cdef int write_value(Buf *out, const Entry *entry, int form) except -1:
     cdef uint8_t scratch[24]
     cdef int type = entry_type(entry)
     cdef int64_t earliest_ms
+    cdef Intset intset
     if type == TYPE_STRING:
         if entry_encoding(entry) == ENCODING_INT:
             return write_int64(out, entry_int64(entry))
@@ -276,6 +310,8 @@ cdef int write_value(Buf *out, const Entry *entry, int form) except -1:
         return write_stream(out, <const Stream *> entry_object(entry), form & MAY_HALT != 0)
     if is_module_type(type):
         return _write_module_value(out, entry, form)
+    if type == TYPE_SET and _is_written_as_intset(entry, &intset):
+        return _write_intset(out, &intset)
     earliest_ms = _earliest_ms(entry)
     write_large_head(out, contents_count(entry), earliest_ms, form)
     if type == TYPE_LIST:

@@ -3,6 +3,7 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from node.engine.memory.entry cimport Entry
 from node.engine.data.keyspace cimport Key, Keyspace
+from node.engine.structures.intset cimport Intset
 from node.engine.structures.members cimport Members
 from node.engine.memory.span cimport Span
 from node.engine.memory.table cimport GATHER_MAX
@@ -21,6 +22,7 @@ cdef struct Elements:
 
 # --- reading ----------------------------------------------------------------------------------------------
 cdef Members *set_members(Entry *entry) noexcept nogil  # NULL for a small set
+cdef bint set_intset(Entry *entry, Intset *intset) noexcept nogil  # False: it has another encoding
 cdef int64_t set_count(Entry *entry) noexcept nogil
 cdef bint set_has(Keyspace keyspace, Entry *entry, Span member) noexcept
 cdef void elements_begin(Entry *entry, Elements *elements) noexcept
@@ -34,6 +36,8 @@ cdef Entry *set_add(
 ) except NULL
 # Removes a member, and sets `removed` if it existed. Returns NULL if it was the last member, and the key was deleted.
 cdef Entry *set_remove(Keyspace keyspace, int database, Key *key, Entry *entry, Span member, bint *removed) except? NULL
+# Replaces the run of a small set by another in the same encoding, which must not be empty or point into the entry.
+cdef Entry *set_rewrite(Keyspace keyspace, int database, Key *key, Entry *entry, Span run) except NULL
 # Converts the set to its large form.
 cdef Entry *set_make_large(Keyspace keyspace, int database, Key *key, Entry *entry) except NULL
 
@@ -44,3 +48,7 @@ cdef int set_put(Keyspace keyspace, Members *members, Span member) except -1
 cdef void set_drop(Keyspace keyspace, Members *members) noexcept
 # Stores the members (at least one) under this key in the best encoding, replacing any old value. Takes ownership of them even if it fails.
 cdef Entry *set_store(Keyspace keyspace, int database, Key *key, Members *members) except NULL
+# Stores distinct numbers (at least one) as an intset, replacing any old value. Sorts them in place.
+cdef Entry *set_store_numbers(
+    Keyspace keyspace, int database, Key *key, int64_t *numbers, Py_ssize_t count, int64_t expire_ms
+) except NULL

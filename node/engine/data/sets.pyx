@@ -1,17 +1,18 @@
 """Sets: a run of members inline in the key's entry, in one of two orders, or a table of members.
 
-    intset      | -5 | 7 | 300 | ...       a run (run.pyx) of integers only, ascending; the entry has ENTRY_SORTED
-    listpack    | member | member | ...    a run in insertion order
+    intset      | -5 | 7 | 300 | ...       integers only, ascending and of one size (intset.pyx); the entry has ENTRY_SORTED
+    listpack    | member | member | ...    a run (run.pyx) in insertion order
     hashtable   Members (members.pyx): one entry per member; 24 bytes for a 16-byte member
 
 The names and the conversion thresholds are Redis's: set-max-intset-entries for integers, set-max-listpack-entries and -value for
-other sets, and a table above those. Our integers take 1 to 9 bytes each, whereas Redis's intset gives all of them the widest
-size. That rules out binary search, but a scan covers at most 512 short elements.
+other sets, and a table above those.
 """
 
-from node.engine.data.builder cimport Builder
+from libc.string cimport memcpy
+
 from node.engine.memory.alloc cimport heap_give
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
+from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_NONE,
     ENCODING_OBJECT,
@@ -25,6 +26,15 @@ from node.engine.memory.entry cimport (
     fits_entry,
 )
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE, Edit
+from node.engine.structures.intset cimport (
+    intset_at,
+    intset_find,
+    intset_merge,
+    intset_merged_bytes,
+    intset_of,
+    intset_write,
+    sort_numbers,
+)
 from node.engine.structures.members cimport (
     members_count,
     members_empty_some,
@@ -32,6 +42,7 @@ from node.engine.structures.members cimport (
     members_new,
     members_put,
     members_remove,
+    members_reserve,
     members_walk,
 )
 from node.engine.memory.run cimport (
@@ -39,15 +50,21 @@ from node.engine.memory.run cimport (
     Item,
     item_bytes,
     item_of,
+    item_of_int64,
     item_text,
     item_write,
+    run_append,
     run_count,
     run_find,
     run_next,
     run_skip,
 )
-from node.engine.memory.span cimport span_of
+from node.engine.memory.span cimport int64_to_bytes, span_of, span_to_int64
 from node.engine.data.splice cimport splice_run
+
+cdef enum:
+    NUMBERS_AT_HAND = 32  # SADD of so many integers needs no allocation
+
 
 # --- reading ----------------------------------------------------------------------------------------------
 
@@ -55,21 +72,41 @@ cdef Members *set_members(Entry *entry) noexcept nogil:
     return <Members *> entry_object(entry) if entry_encoding(entry) == ENCODING_OBJECT else NULL
 
 
+cdef bint set_intset(Entry *entry, Intset *intset) noexcept nogil:
+    if not _is_intset(entry):
+        return False
+    intset[0] = intset_of(entry_run(entry))
+    return True
+
+
+cdef inline bint _is_intset(const Entry *entry) noexcept nogil:
+    return entry_encoding(entry) != ENCODING_OBJECT and entry.flags & ENTRY_SORTED != 0
+
+
 cdef int64_t set_count(Entry *entry) noexcept nogil:
     cdef Members *members = set_members(entry)
-    return run_count(entry_run(entry)) if members == NULL else members_count(members)
+    if members != NULL:
+        return members_count(members)
+    return intset_of(entry_run(entry)).count if _is_intset(entry) else run_count(entry_run(entry))
+
+
+# Returns the member's element in a small set; NULL: not there.
+cdef const uint8_t *_find_in_run(Entry *entry, Span member) noexcept nogil:
+    cdef Item item = item_of(member)
+    cdef Py_ssize_t index = 0
+    cdef Intset intset
+    if not set_intset(entry, &intset):
+        return run_find(entry_run(entry), &item, 0, 1, &index)
+    if item.kind != RUN_INTEGER or not intset_find(&intset, item.integer, &index):
+        return NULL
+    return intset.at + index * intset.element_bytes
 
 
 cdef bint set_has(Keyspace keyspace, Entry *entry, Span member) noexcept:
     cdef Members *members = set_members(entry)
-    cdef Py_ssize_t index = 0
-    cdef Item item
     if members != NULL:
         return members_find(&keyspace.store, members, member) != NULL
-    item = item_of(member)
-    if entry.flags & ENTRY_SORTED and item.kind != RUN_INTEGER:
-        return False
-    return run_find(entry_run(entry), &item, 0, 1, &index) != NULL
+    return _find_in_run(entry, member) != NULL
 
 
 cdef void elements_begin(Entry *entry, Elements *elements) noexcept:
@@ -139,8 +176,10 @@ cdef Entry *set_make_large(Keyspace keyspace, int database, Key *key, Entry *ent
         return entry
     members = set_begin(keyspace)
     try:
+        members_reserve(&keyspace.store, members, set_count(entry))
         elements_begin(entry, &elements)
         while elements_next(&elements, &member):
+            checkpoint_quietly(LOOKUP_WORK + member.len_bytes)
             set_put(keyspace, members, member)
     except BaseException:
         set_drop(keyspace, members)
@@ -176,7 +215,10 @@ cdef Entry *set_add(
     ):
         entry = set_make_large(keyspace, database, key, entry)
     try:
+        if _is_intset(entry):
+            entry = _add_numbers(keyspace, database, key, entry, members, count, &index, added)
         while index < count and entry_encoding(entry) != ENCODING_OBJECT:
+            checkpoint_quietly(LOOKUP_WORK)
             entry = _add_to_run(keyspace, database, key, entry, members[index], &one)
             if entry_encoding(entry) != ENCODING_OBJECT:  # otherwise the set was converted, and this member is still to be added
                 added[0] += one
@@ -207,74 +249,107 @@ cdef int64_t _add_to_members(
     return members_count(members) - before
 
 
-# Adds a member to a run. If it does not fit, converts the set to its large form without adding the member.
+# Adds the leading integers of `members` to an intset in one pass, and sets `taken` to their number. If they do not fit, converts
+# the set to its large form without taking any.
+cdef Entry *_add_numbers(
+    Keyspace keyspace, int database, Key *key, Entry *entry, const Span *members, int count, int *taken, int64_t *added
+) except NULL:
+    cdef Py_ssize_t old_bytes = entry_run(entry).len_bytes
+    cdef Intset intset = intset_of(entry_run(entry))
+    cdef int64_t at_hand[NUMBERS_AT_HAND]
+    cdef int64_t *numbers = at_hand
+    cdef Buf room = Buf(NULL, 0, 0)
+    cdef Py_ssize_t new_count = 0, rank
+    cdef int index = 0
+    if count > NUMBERS_AT_HAND:
+        buf_reserve(&room, count * sizeof(int64_t))
+        numbers = <int64_t *> room.data
+
+    try:
+        while index < count and span_to_int64(members[index], &numbers[new_count]):
+            checkpoint_quietly(ITEM_WORK)
+            new_count += not intset_find(&intset, numbers[new_count], &rank)
+            index += 1
+        new_count = sort_numbers(numbers, new_count)
+
+        if new_count > 0:
+            if intset.count + new_count > keyspace.limits.set_sorted_members:
+                return set_make_large(keyspace, database, key, entry)
+            entry = keyspace.resize_run(database, key, entry, intset_merged_bytes(&intset, numbers, new_count))
+            intset_merge(entry_mutable_bytes(entry), old_bytes, numbers, new_count)
+    finally:
+        buf_free(&room)
+
+    taken[0] = index
+    added[0] = new_count
+    return entry
+
+
+# Adds a member to a listpack, or a text to an intset. If it does not fit, converts the set to its large form without adding it.
 cdef Entry *_add_to_run(Keyspace keyspace, int database, Key *key, Entry *entry, Span member, bint *added) except NULL:
     cdef Item item = item_of(member)
-    cdef Span run = entry_run(entry)
-    cdef bint sorted = entry.flags & ENTRY_SORTED != 0
-    cdef Py_ssize_t offset = run.len_bytes, need = item_bytes(&item), index = 0
+    cdef Py_ssize_t len_bytes = entry_run(entry).len_bytes
     cdef int64_t limit = keyspace.limits.set_run_members
     added[0] = False
-    if sorted and item.kind == RUN_INTEGER:
-        if _find_sorted(run, item.integer, &offset):
-            return entry
-        limit = keyspace.limits.set_sorted_members
-    else:
-        if not sorted and run_find(run, &item, 0, 1, &index) != NULL:
-            return entry
-        if member.len_bytes > keyspace.limits.set_run_value_bytes:
-            return set_make_large(keyspace, database, key, entry)
-        if sorted and _longest_number(run) > keyspace.limits.set_run_value_bytes:
-            return set_make_large(keyspace, database, key, entry)
+    if _find_in_run(entry, member) != NULL:
+        return entry
+
     # An element takes at least one byte, so most sets need not be counted.
-    if run.len_bytes >= limit and run_count(run) >= limit:
+    if (len_bytes >= limit and set_count(entry) >= limit) or (
+        max(member.len_bytes, _longest_number_bytes(entry)) > keyspace.limits.set_run_value_bytes
+    ):
         return set_make_large(keyspace, database, key, entry)
-    entry = splice_run(keyspace, database, key, entry, offset, 0, need)
-    item_write(entry_mutable_bytes(entry) + offset, &item)
-    if sorted and item.kind != RUN_INTEGER:
-        entry.flags &= <uint8_t> ~ENTRY_SORTED
+
+    if _is_intset(entry):
+        entry = _make_listpack(keyspace, database, key, entry, &item)
+    else:
+        entry = splice_run(keyspace, database, key, entry, len_bytes, 0, item_bytes(&item))
+        item_write(entry_mutable_bytes(entry) + len_bytes, &item)
     added[0] = True
     return entry
 
 
-# Whether an ascending run holds a number. If not, offset[0] is the position to insert it.
-cdef bint _find_sorted(Span run, int64_t number, Py_ssize_t *offset) noexcept nogil:
-    cdef const uint8_t *at = run.at
-    cdef const uint8_t *end = run.at + run.len_bytes
-    cdef const uint8_t *following
-    cdef Item item
-    while at != end:
-        following = run_next(at, end, &item)
-        if item.integer >= number:
-            offset[0] = at - run.at
-            return item.integer == number
-        at = following
-    offset[0] = run.len_bytes
-    return False
-
-
-# Returns the longest decimal length in an ascending run of integers, which is that of the first or the last.
-cdef Py_ssize_t _longest_number(Span run) noexcept nogil:
-    cdef const uint8_t *at = run.at
-    cdef const uint8_t *end = run.at + run.len_bytes
+# The longest decimal in an intset is its first or its last. 0 for a listpack, whose members are known to fit.
+cdef Py_ssize_t _longest_number_bytes(Entry *entry) noexcept nogil:
     cdef uint8_t digits[24]
-    cdef Py_ssize_t longest = 0
+    cdef Intset intset
+    if not set_intset(entry, &intset) or intset.count == 0:
+        return 0
+    return max(int64_to_bytes(intset_at(&intset, 0), digits), int64_to_bytes(intset_at(&intset, intset.count - 1), digits))
+
+
+# Converts an intset to a listpack that ends with `text`. There each integer has its shortest form.
+cdef Entry *_make_listpack(Keyspace keyspace, int database, Key *key, Entry *entry, const Item *text) except NULL:
+    cdef Intset intset = intset_of(entry_run(entry))
+    cdef Buf run = Buf(NULL, 0, 0)
+    cdef Py_ssize_t rank
     cdef Item item
-    while at != end:
-        at = run_next(at, end, &item)
-        if longest == 0 or at == end:
-            longest = max(longest, item_text(&item, digits).len_bytes)
-    return longest
+    try:
+        for rank in range(intset.count):
+            item = item_of_int64(intset_at(&intset, rank))
+            run_append(&run, &item)
+        run_append(&run, text)
+        entry = set_rewrite(keyspace, database, key, entry, span_of(run.data, run.used_bytes))
+    finally:
+        buf_free(&run)
+
+    entry.flags &= <uint8_t> ~ENTRY_SORTED
+    return entry
+
+
+cdef Entry *set_rewrite(Keyspace keyspace, int database, Key *key, Entry *entry, Span run) except NULL:
+    entry = splice_run(keyspace, database, key, entry, 0, entry_run(entry).len_bytes, run.len_bytes)
+    memcpy(entry_mutable_bytes(entry), run.at, <size_t> run.len_bytes)
+    return entry
 
 
 # --- removing -------------------------------------------------------------------------------------------------
 
 cdef Entry *set_remove(Keyspace keyspace, int database, Key *key, Entry *entry, Span member, bint *removed) except? NULL:
     cdef Members *members = set_members(entry)
-    cdef Item item
     cdef Span run
     cdef const uint8_t *at
-    cdef Py_ssize_t index = 0, len_bytes
+    cdef Py_ssize_t len_bytes
     cdef Edit edit
     if members != NULL:
         keyspace.begin_edit(database, key, entry, &edit)
@@ -284,8 +359,7 @@ cdef Entry *set_remove(Keyspace keyspace, int database, Key *key, Entry *entry, 
             return entry
     else:
         run = entry_run(entry)
-        item = item_of(member)
-        at = run_find(run, &item, 0, 1, &index)
+        at = _find_in_run(entry, member)
         removed[0] = at != NULL
         if at == NULL:
             return entry
@@ -305,23 +379,45 @@ cdef Entry *set_store(Keyspace keyspace, int database, Key *key, Members *member
     cdef int64_t count = members_count(members)
     cdef bint integers = count <= keyspace.limits.set_sorted_members
     cdef bint small = count <= keyspace.limits.set_run_members
-    cdef Builder builder
+    cdef Buf packed = Buf(NULL, 0, 0)  # numbers, or a run
     if integers or small:
         elements_begin_members(members, &elements)
         while (integers or small) and elements_next(&elements, &member):
+            checkpoint_quietly(ITEM_WORK)
             item = item_of(member)
             integers = integers and item.kind == RUN_INTEGER
             small = small and member.len_bytes <= keyspace.limits.set_run_value_bytes
     if not integers and not small:
         return keyspace.put_object(database, key, &members.head, EXPIRY_NONE)
+
     try:
-        builder = Builder(keyspace)
-        builder.type, builder.count, builder.sorted = TYPE_SET, count, integers
         elements_begin_members(members, &elements)
         while elements_next(&elements, &member):
+            checkpoint_quietly(ITEM_WORK + member.len_bytes)
             item = item_of(member)
-            builder._append(&item)  # add_member would search for a duplicate
-        builder.finish(database, key, EXPIRY_NONE)
-        return keyspace.find_key(database, key)
+            if integers:
+                buf_append(&packed, &item.integer, sizeof(int64_t))
+            else:
+                run_append(&packed, &item)
+
+        if integers:
+            return set_store_numbers(keyspace, database, key, <int64_t *> packed.data, count, EXPIRY_NONE)
+        return keyspace.put_run(database, key, TYPE_SET, span_of(packed.data, packed.used_bytes), EXPIRY_NONE)
     finally:
+        buf_free(&packed)
         set_drop(keyspace, members)
+
+
+cdef Entry *set_store_numbers(
+    Keyspace keyspace, int database, Key *key, int64_t *numbers, Py_ssize_t count, int64_t expire_ms
+) except NULL:
+    cdef Buf run = Buf(NULL, 0, 0)
+    cdef Entry *entry
+    try:
+        intset_write(&run, numbers, sort_numbers(numbers, count))
+        entry = keyspace.put_run(database, key, TYPE_SET, span_of(run.data, run.used_bytes), expire_ms)
+    finally:
+        buf_free(&run)
+
+    entry.flags |= ENTRY_SORTED
+    return entry

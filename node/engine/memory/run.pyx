@@ -19,25 +19,8 @@ Source of the heads: the listpack specification, https://github.com/antirez/list
 from libc.stdint cimport uint64_t
 from libc.string cimport memcmp
 
-from node.engine.memory.span cimport span_bytes, span_equal, span_to_int64
-
-
-cdef Item item_of(Span text) noexcept nogil:
-    cdef Item item
-    item.real = 0
-    item.integer = 0
-    item.text = text
-    item.kind = RUN_INTEGER if text.len_bytes <= 20 and span_to_int64(text, &item.integer) else RUN_TEXT
-    return item
-
-
-cdef Item item_of_int64(int64_t value) noexcept nogil:
-    cdef Item item
-    item.real = 0
-    item.text = span_of(NULL, 0)
-    item.kind = RUN_INTEGER
-    item.integer = value
-    return item
+from node.engine.memory.buf cimport buf_reserve
+from node.engine.memory.span cimport span_bytes, span_equal
 
 
 cdef Item item_of_double(double value) noexcept nogil:
@@ -55,43 +38,13 @@ cdef Item item_of_double(double value) noexcept nogil:
     return item
 
 
-cdef inline int _integer_width(int64_t value) noexcept nogil:
-    if value >= -32768 and value <= 32767:
-        return 2
-    if value >= -8388608 and value <= 8388607:
-        return 3
-    if value >= -2147483648LL and value <= 2147483647LL:
-        return 4
-    return 8
-
-
-cdef Py_ssize_t item_bytes(const Item *item) noexcept nogil:
-    if item.kind == RUN_INTEGER:
-        if item.integer >= 0 and item.integer <= 127:
-            return 1
-        if item.integer >= -4096 and item.integer <= 4095:
-            return 2
-        return 1 + _integer_width(item.integer)
-    if item.kind == RUN_DOUBLE:
-        return 9
-    return item.text.len_bytes + (1 if item.text.len_bytes <= 63 else 2 if item.text.len_bytes <= 4095 else 5)
-
-
 cdef uint8_t *item_write(uint8_t *at, const Item *item) noexcept nogil:
     cdef uint32_t len_bytes
-    cdef int width
+    cdef Py_ssize_t integer_bytes
     if item.kind == RUN_INTEGER:
-        if item.integer >= 0 and item.integer <= 127:
-            at[0] = <uint8_t> item.integer
-            return at + 1
-        if item.integer >= -4096 and item.integer <= 4095:
-            at[0] = <uint8_t> (0xC0 | ((item.integer >> 8) & 0x1F))
-            at[1] = <uint8_t> item.integer
-            return at + 2
-        width = _integer_width(item.integer)
-        at[0] = <uint8_t> (0xF4 if width == 8 else 0xEF + width)
-        memcpy(at + 1, &item.integer, width)
-        return at + 1 + width
+        integer_bytes = item_bytes(item)
+        integer_write(at, item.integer, integer_bytes)
+        return at + integer_bytes
     if item.kind == RUN_DOUBLE:
         at[0] = 0xF5
         memcpy(at + 1, &item.real, 8)
@@ -113,6 +66,12 @@ cdef uint8_t *item_write(uint8_t *at, const Item *item) noexcept nogil:
     return at + len_bytes
 
 
+cdef int run_append(Buf *run, const Item *item) except -1:
+    buf_reserve(run, RUN_HEAD_BYTES_MAX + (item.text.len_bytes if item.kind == RUN_TEXT else 0))
+    run.used_bytes = item_write(run.data + run.used_bytes, item) - run.data
+    return 0
+
+
 cdef bint item_equal(const Item *left, const Item *right) noexcept nogil:
     if left.kind != right.kind:
         return False
@@ -127,11 +86,9 @@ cdef Py_ssize_t run_count(Span run) noexcept nogil:
     cdef const uint8_t *at = run.at
     cdef const uint8_t *end = run.at + run.len_bytes
     cdef Py_ssize_t count = 0
-    cdef Item item
-    while at != end:
-        at = run_next(at, end, &item)
-        if at == NULL:
-            return -1
+    count_run_work(run.len_bytes)
+    while at < end:
+        at = run_skip(at)
         count += 1
     return count
 
@@ -159,6 +116,7 @@ cdef const uint8_t *run_find(Span run, const Item *wanted, Py_ssize_t from_index
     else:
         head_bytes = item_write(head, &bare) - head
     last_byte = wanted.text.at[text_bytes - 1] if text_bytes > 0 else head[head_bytes - 1]
+    count_run_work(run.len_bytes)
     for _skipped in range(from_index):
         if at == end:
             return NULL
@@ -188,6 +146,7 @@ cdef const uint8_t *run_at(Span run, Py_ssize_t index) noexcept nogil:
     while index > 0 and at < end:
         at = run_skip(at)
         index -= 1
+    count_run_work(at - run.at)
     return at if at < end else NULL
 
 

@@ -127,6 +127,11 @@ cdef int packed_next(Packed *packed, Item *item) noexcept nogil:
     if packed.form == PACKED_ZIPLIST:
         return _ziplist_next(packed, item)
     item.kind = RUN_INTEGER
-    item.integer = _read_signed(packed.at, packed.width)
+    if packed.width == 2:  # with a constant width, the copy is one instruction
+        item.integer = _read_signed(packed.at, 2)
+    elif packed.width == 4:
+        item.integer = _read_signed(packed.at, 4)
+    else:
+        item.integer = _read_signed(packed.at, 8)
     packed.at += packed.width
     return 1

@@ -1,6 +1,7 @@
 # The two encodings of sorted sets, and the queries that work on both. Commands change sorted sets through zset_edit.pxd.
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
+from node.engine.memory.buf cimport Buf
 from node.engine.memory.entry cimport Entry, entry_int64
 from node.engine.structures.members cimport Members
 from node.engine.structures.object cimport Object
@@ -45,6 +46,8 @@ cdef Zset *zset_without(Store *store, Zset *zset, int64_t rank, int64_t count) e
 # Builds the ordered index after the members were added with members_put.
 cdef bint zset_index(Store *store, Zset *zset) except -1
 cdef Zset *zset_from_run(Store *store, Span run) except NULL
+# Writes the small form into an empty buffer. False: a member is longer than member_bytes_max.
+cdef bint zset_to_run(Zset *zset, int64_t member_bytes_max, Buf *run) except -1
 
 # large.pyx calls these; every type of large collection has them.
 cdef bint zset_empty_some(Store *store, Zset *zset, int64_t *budget) noexcept nogil
@@ -86,6 +89,12 @@ cdef void sorted_between_texts(
 
 cdef enum:
     WALK_WINDOW = 64
+    WALK_MARKS = 32  # each halves the distance, and a run has fewer than 2**31 pairs
+
+# A pair of a run, from which a backward walk can go forward.
+cdef struct WalkMark:
+    uint32_t rank
+    uint32_t offset
 
 # An iterator over the members, from a given rank in either direction.
 cdef struct Walk:
@@ -98,7 +107,8 @@ cdef struct Walk:
     Span run
     const uint8_t *at  # the next pair in the run
     int64_t rank  # rank of the next pair
-    int64_t window_rank  # rank of the first pair in the window
+    int mark_count
+    WalkMark marks[WALK_MARKS]  # ascending
     int window_count
     uint32_t window[WALK_WINDOW]  # offsets of pairs, because a run cannot be read backwards
     uint8_t scratch[24]

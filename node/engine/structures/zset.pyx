@@ -23,6 +23,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp
 
 from node.engine.memory.alloc cimport heap_give
+from node.engine.memory.buf cimport buf_reserve
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_INT,
@@ -68,6 +69,7 @@ from node.engine.structures.ordered cimport (
 from node.engine.memory.run cimport (
     RUN_DOUBLE,
     Item,
+    count_run_work,
     item_bytes,
     item_of,
     item_of_double,
@@ -296,6 +298,7 @@ cdef Zset *zset_from_run(Store *store, Span run) except NULL:
         raise MemoryError("no memory for a sorted set")
     try:
         while at != end:
+            checkpoint_quietly(LOOKUP_WORK)
             at = run_next(at, end, &member)
             at = run_next(at, end, &score)
             zset_append(store, zset, item_text(&member, scratch), _item_score(&score))
@@ -303,6 +306,23 @@ cdef Zset *zset_from_run(Store *store, Span run) except NULL:
         zset_empty_some(store, zset, &budget)
         raise
     return zset
+
+
+cdef bint zset_to_run(Zset *zset, int64_t member_bytes_max, Buf *run) except -1:
+    cdef Sorted large = Sorted(zset, span_of(NULL, 0), members_count(&zset.members))
+    cdef Walk walk
+    cdef Py_ssize_t len_bytes
+    walk_begin(&walk, &large, 0, False)
+    while walk_next(&walk):
+        checkpoint(LOOKUP_WORK)
+        if walk.member.len_bytes > member_bytes_max:
+            return False
+
+        len_bytes = pair_bytes(walk.member, walk.score)
+        buf_reserve(run, len_bytes)
+        pair_write(run.data + run.used_bytes, walk.member, walk.score)
+        run.used_bytes += len_bytes
+    return True
 
 
 cdef bint zset_empty_some(Store *store, Zset *zset, int64_t *budget) noexcept nogil:
@@ -416,6 +436,7 @@ cdef const uint8_t *pair_place(Span run, Span member, double score) noexcept nog
     cdef uint8_t scratch[24]
     cdef Item item
     cdef double own
+    count_run_work(run.len_bytes)
     while at != end:
         following = run_next(run_skip(at), end, &item)
         own = _item_score(&item)
@@ -601,7 +622,8 @@ cdef void walk_begin(Walk *walk, const Sorted *zset, int64_t rank, bint back) no
     walk.begun = False
     walk.rank = rank
     walk.window_count = 0
-    walk.window_rank = 0
+    walk.marks[0] = WalkMark(0, 0)
+    walk.mark_count = 1
     walk.at = NULL
     if rank < 0 or rank >= zset.count:
         walk.rank = -1
@@ -623,12 +645,22 @@ cdef bint _read_pair(Walk *walk) noexcept nogil:
     return True
 
 
-# Notes where the pairs up to walk.rank begin, as many as the window holds.
+# Notes where the pairs from the last mark up to walk.rank begin. First it sets marks half way until they fit into the window,
+# so that a whole walk passes each pair a logarithmic number of times.
 cdef void _fill_window(Walk *walk) noexcept nogil:
-    cdef const uint8_t *at
-    walk.window_rank = max(<int64_t> 0, walk.rank - WALK_WINDOW + 1)
-    walk.window_count = <int> (walk.rank - walk.window_rank + 1)
-    at = run_at(walk.run, walk.window_rank * 2)
+    cdef WalkMark mark = walk.marks[walk.mark_count - 1]
+    cdef const uint8_t *at = walk.run.at + mark.offset
+    cdef int64_t half
+    cdef int index
+    while walk.rank - mark.rank >= WALK_WINDOW:
+        half = (walk.rank - mark.rank + 1) // 2
+        at = run_at(span_of(at, walk.run.len_bytes - mark.offset), 2 * half)
+        mark = WalkMark(<uint32_t> (mark.rank + half), <uint32_t> (at - walk.run.at))
+        walk.marks[walk.mark_count] = mark
+        walk.mark_count += 1
+
+    walk.mark_count -= 1
+    walk.window_count = <int> (walk.rank - mark.rank + 1)
     for index in range(walk.window_count):
         walk.window[index] = <uint32_t> (at - walk.run.at)
         at = run_skip(run_skip(at))

@@ -1,11 +1,14 @@
 """Sets beside a real server: what random sequences seldom meet, and what they cannot compare."""
 
+import random
 import shlex
 from itertools import pairwise
 
 import pytest
 
+from node.engine.data.audit import audit
 from tests.support.oracle import Ours, Wire, compare, fresh
+from tests.support.protocol import parse_reply
 
 pytestmark = pytest.mark.oracle
 
@@ -110,6 +113,50 @@ def test_what_a_set_is_kept_in(ours: Ours, steps: list[list[bytes]], encoding: b
     assert ours.value(b"SREM", b"s", b"no member", *members[1:]) == len(wanted) - 1
     assert ours.value(b"OBJECT", b"ENCODING", b"s") == encoding
     assert ours.value(b"SMEMBERS", b"s") == members[:1]
+
+
+# Around each size of an element, and each width of a dumped intset.
+_EDGES = [
+    sign * 2**bits + step for bits in (0, 7, 12, 15, 23, 31, 62) for sign in (1, -1) for step in (-1, 0, 1)
+]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_intsets_of_every_width_behave_as_those_of_redis(ours: Ours, theirs: Wire, seed: int) -> None:
+    chance = random.Random(seed)
+    fresh(ours, theirs, 2)
+
+    for widest in range(6, len(_EDGES) + 1, 6):
+        key, other = chance.sample([b"s", b"t"], 2)
+        added, removed = ([b"%d" % each for each in chance.choices(_EDGES[:widest], k=k)] for k in (40, 8))
+        del added[chance.randint(1, 40) :]
+        compare(ours, theirs, [[b"SADD", key, *added], [b"SREM", other, *removed]])
+
+        for name in (b"SINTER", b"SUNION", b"SDIFF"):
+            compare(ours, theirs, [[name, key, other], [name + b"STORE", b"u", key, other]])
+            assert ours.call(b"SMEMBERS", b"u") == theirs.call(b"SMEMBERS", b"u")
+
+        for source, target in ((ours, theirs), (theirs, ours)):
+            payload = parse_reply(source.call(b"DUMP", key))[0]
+            assert isinstance(payload, bytes)
+            assert target.call(b"RESTORE", b"u", b"0", payload, b"REPLACE") == b"+OK\r\n"
+            assert target.call(b"SMEMBERS", b"u") == source.call(b"SMEMBERS", key)
+        assert audit(ours.engine.keyspace) == []
+
+    every = [b"%d" % each for each in _EDGES]
+    compare(ours, theirs, [[b"SADD", b"s", b"text", *every[::2]], [b"SMISMEMBER", b"s", *every]])
+
+
+@pytest.mark.parametrize("count", [1, 3, 20, 21, 39])
+def test_random_members_of_an_intset_differ_and_reach_all(ours: Ours, count: int) -> None:
+    wanted, seen = set(_numbers(100, 140)), set()
+    ours.call(b"SADD", b"s", *wanted)
+    for _ in range(1200 // count):  # chance misses a member once in 10**11 runs
+        members = ours.value(b"SRANDMEMBER", b"s", b"%d" % count)
+        assert isinstance(members, list)
+        assert len(members) == len(set(members)) == count
+        seen.update(members)
+    assert seen == wanted
 
 
 @pytest.mark.parametrize("kind", ["intset", "listpack", "hashtable"])

@@ -5,9 +5,12 @@ Chosen cases beside a real server, waiting, chance, and what 7.2 has beyond the 
 
 from __future__ import annotations
 
+import math
+import random
 import shlex
 import time
 from collections import Counter
+from decimal import Decimal
 
 import pytest
 
@@ -190,6 +193,35 @@ def test_scores_are_written_short(ours: Ours, score: bytes, text: bytes) -> None
     ours.call(b"ZADD", b"k", score, b"m")
     assert ours.value(b"ZSCORE", b"k", b"m") == text
     assert ours.value(b"ZSCAN", b"k", b"0") == [b"0", [b"m", text]]
+
+
+def test_scores_are_read_exactly_and_written_as_python_writes_them(ours: Ours) -> None:
+    chance = random.Random(1)
+    texts = []
+    for _ in range(3_000):
+        digits = str(chance.randrange(10 ** chance.randint(1, 20)))
+        point = chance.randint(0, len(digits))
+        near_power = math.nextafter(2.0 ** chance.randint(-75, 60), chance.choice((0, math.inf)))
+        texts += [f"{chance.choice(('', '-'))}{digits[:point]}.{digits[point:]}", digits, repr(near_power)]
+        texts += [repr(chance.random() * 10.0 ** chance.randint(-25, 17)), repr(chance.randrange(2**53) / 8)]
+
+    ours.pipeline([[b"ZADD", b"z", text.encode(), text.encode()] for text in texts])
+    scores = ours.value(b"ZMSCORE", b"z", *map(str.encode, texts))
+    assert isinstance(scores, list)
+    for text, score in zip(texts, scores, strict=True):
+        number = float(text)
+        expected = int(number) if number.is_integer() and abs(number) <= 2**62 else repr(number)
+        assert isinstance(score, bytes)
+        assert Decimal(score.decode()) == Decimal(expected), text
+
+
+@pytest.mark.parametrize("count", [63, 64, 65, 129, 1000])
+def test_a_long_run_is_walked_backwards(count: int) -> None:
+    ours = Ours("zset-max-listpack-entries=1000")
+    members = [b"m%d" % number for number in range(count)]
+    ours.pipeline([[b"ZADD", b"z", member[1:], member] for member in members])
+    for skipped in (0, 1, count // 2, count - 1):
+        assert ours.value(b"ZREVRANGE", b"z", b"%d" % skipped, b"-1") == members[::-1][skipped:]
 
 
 def test_scanning_sees_every_member_though_the_set_changes(ours: Ours) -> None:

@@ -252,7 +252,7 @@ reached = engine.effects.offset
 element = b"m" * 300
 assert asked(b"APPEND t " + element)[0].startswith(b"-OOM")
 assert engine.effects.can_continue_from(reached)  # that changed nothing
-many = b" ".join(b"%d" % number for number in range(30)) + b" " + element
+many = b"2 " + element  # the first member still fits into the entry
 replies = asked(b"MULTI", b"SADD s " + many, b"SET u " + element, b"PING", b"EXEC")
 oom = b"-OOM out of memory while running '%b'\\r\\n"
 assert replies[-1] == b"*3\\r\\n" + oom % b"sadd" + oom % b"set" + b"+PONG\\r\\n", replies

@@ -1,0 +1,21 @@
+# Finds repeated names while a run is being written.
+from libc.stdint cimport uint32_t
+
+from node.engine.memory.hashing cimport HashKey
+from node.engine.memory.span cimport Span
+
+cdef struct IndexSlot:
+    uint32_t hash
+    uint32_t place  # the name's offset in the run, plus 1; 0: the slot is free
+
+# Zeroed, it is empty. Its holder must call index_clear.
+cdef struct RunIndex:
+    IndexSlot *slots  # owned
+    size_t slot_count  # 0, or a power of two
+    size_t name_count
+    Py_ssize_t covered_bytes  # the names before this offset have slots
+
+# Whether the name at `offset`, which is the run's last, also stands before. If so, the caller must cut it off again.
+# A name and what belongs to it are `step` elements. The run may move between two calls, but may only grow at its end.
+cdef bint index_repeats(RunIndex *index, const HashKey *key, Span run, Py_ssize_t offset, int step) except -1
+cdef void index_clear(RunIndex *index) noexcept nogil
