@@ -16,8 +16,9 @@ from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.info_lines import human
 from node.engine.requests.reply import OK, CommandError, Reply, Verbatim
 from node.engine.scripts.scripts import scripts_in
+from node.engine.sockets.info_sections import memory_account
 from node.memory.compression import trial_steps
-from node.monitoring.info import MemoryAccount, budget_fields, ratio
+from node.monitoring.info import budget_fields, ratio
 from node.recorders.meter import resident_bytes
 
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ def stats(session: Session, _args: list[bytes]) -> Reply:
     """MEMORY STATS: uses Redis's field names where they apply."""
     node = process_of(session)
     keyspace = node.engine.keyspace
-    memory = MemoryAccount.of(node)
+    memory = memory_account(node, resident_bytes())
     count = sum(keyspace.size(number) for number in range(keyspace.database_count))
     scripts = scripts_in(node.engine)
     return {
@@ -151,7 +152,7 @@ def malloc_stats(session: Session, _args: list[bytes]) -> Reply:
 
 
 def _complaints(node: ProcessContext) -> Iterator[str]:
-    memory = MemoryAccount.of(node)
+    memory = memory_account(node, resident_bytes())
     used, held, limit = memory.used, memory.held, node.config.integer("maxmemory")
     if used < _TOO_LITTLE_BYTES:
         yield f"Keys and values take {human(used)}: too little to judge by."

@@ -9,15 +9,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.command_table import command
-from node.commands.arguments import SYNTAX_ERROR, shown, wrong_subcommand
+from node.commands.arguments import SYNTAX_ERROR, wrong_subcommand
 from node.commands.reports import report
 from node.context import process_of
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
-from node.engine.memory.checkpoints import is_halted, with_checkpoints
+from node.engine.memory.checkpoints import is_halted
+from node.engine.requests.info_lines import sections_text
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply, SetReply, Status, Verbatim
 from node.engine.requests.steps import Steps
-from node.monitoring.info import render_in_steps
+from node.monitoring.info import choose, render_in_steps
 from node.network.endpoints import info_for
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 
@@ -64,6 +65,9 @@ _DEBUG_HELP: Final = (
 
 
 def info(session: Session, args: list[bytes]) -> Reply:
+    choice = choose(args[1:])
+    if choice.rows:  # clients ask for these on each new connection, and steps cost as much as a section
+        return Verbatim(b"txt", info_for(session, sections_text(process_of(session), choice.rows)))
     return report(session, _info_steps(session, args))
 
 
@@ -73,15 +77,13 @@ def _info_steps(session: Session, args: list[bytes]) -> Steps[Reply]:
 
 def info_text(session: Session, args: list[bytes]) -> Steps[bytes]:
     """The text of the reply to INFO."""
-    sections = [shown(word) for word in with_checkpoints(args[1:])] if len(args) > 1 else []
     node = process_of(session)
 
     # This section is about the client, so it is no part of `everything`.
-    if len(sections) == 1 and sections[0].lower() == "permissions":
-        text = f"# Permissions\r\ndenied_commands:{','.join(node.users.denied_commands(session.user))}\r\n"
-    else:
-        text = yield from render_in_steps(node, sections)
-    return info_for(session, text.encode("utf-8", "surrogateescape"))
+    if len(args) == 2 and args[1].lower() == b"permissions":
+        denied = ",".join(node.users.denied_commands(session.user))
+        return f"# Permissions\r\ndenied_commands:{denied}\r\n".encode()
+    return info_for(session, (yield from render_in_steps(node, choose(args[1:]))))
 
 
 def lolwut(_session: Session, _args: list[bytes]) -> Reply:

@@ -9,7 +9,6 @@ Reads /proc and resource usage, so it is a shell: nothing in the cores depends o
 
 from __future__ import annotations
 
-import os
 import platform
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
@@ -17,14 +16,27 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from client.resp import as_bytes
 from client.user_figures import user_fields
 from node.databases import database_fields, prefix_fields
 from node.engine.data.survey import average_ttl_ms, count_keys
-from node.engine.memory.checkpoints import is_write_halted
-from node.engine.requests.info_lines import Lines, commandstats_lines, latency_line, split_lines
+from node.engine.memory.checkpoints import is_write_halted, with_checkpoints
+from node.engine.requests.info_lines import (
+    Lines,
+    commandstats_lines,
+    finished,
+    latency_line,
+    sections_text,
+    split_lines,
+)
 from node.engine.requests.steps import Steps, at_once
-from node.engine.scripts.scripts import scripts_in
-from node.engine.sockets.info_sections import clients_lines, cpu_lines, memory_lines, stats_lines
+from node.engine.sockets.info_sections import (
+    clients_lines,
+    cpu_lines,
+    memory_lines,
+    server_lines,
+    stats_lines,
+)
 from node.engine.structures.module_types import MODULES
 from node.memory import compression
 from node.memory.budget import Usage
@@ -41,84 +53,37 @@ if TYPE_CHECKING:
     from node.context import ProcessContext
 
 type Fields = Iterator[tuple[str, object]]
-type Section = str | Iterable[tuple[str, object]]  # finished lines, or fields
+type Section = bytes | Iterable[tuple[str, object]]  # finished lines, or fields
+type _Source = Callable[[ProcessContext], Section]
+type _Row = tuple[str, _Source, bool]  # with the title, and whether it is optional
 
 LOCAL: Final = "local"  # as an argument of INFO: a proxy leaves out the primaries' figures
 _ACCOUNT_FIELDS: Final = tuple(f"mem_account_{name}" for name in Usage._fields)
 _VERSIONS: Final = (
-    f"redis_version:{REDIS_VERSION}\r\n"
-    f"valkey_version:{VALKEY_VERSION}\r\n"
-    f"grapevine_version:{GRAPEVINE_VERSION}\r\n"
+    ("redis_version", REDIS_VERSION),
+    ("valkey_version", VALKEY_VERSION),
+    ("grapevine_version", GRAPEVINE_VERSION),
 )
 _PLATFORM: Final = (
-    f"os:{platform.system()} {platform.release()} {platform.machine()}\r\n"
-    f"arch_bits:{64 if sys.maxsize > (1 << 32) else 32}\r\n"
-    "monotonic_clock:POSIX clock_gettime\r\n"
-    "multiplexing_api:epoll\r\n"
-    f"python_version:{platform.python_version()}\r\n"
+    ("os", f"{platform.system()} {platform.release()} {platform.machine()}"),
+    ("arch_bits", 64 if sys.maxsize > (1 << 32) else 32),
+    ("monotonic_clock", "POSIX clock_gettime"),
+    ("multiplexing_api", "epoll"),
+    ("python_version", platform.python_version()),
 )
+_REMEMBERED_BYTES_MAX: Final = 256  # of a request whose Choice is kept
 
 
-class _Long(NamedTuple):
-    """A section that grows with the users or the commands, and so takes several steps."""
-
-    steps: Steps[Section]
-
-
-type _Source = "Callable[[ProcessContext], Section | _Long]"
-
-
-class MemoryAccount(NamedTuple):
-    """The memory use of a process, in bytes.
+class Choice(NamedTuple):
+    """The sections that the arguments of one INFO select.
 
     Attributes:
-        used: by keys and values. maxmemory limits this.
-        held: the pages that their allocator has taken from the system.
-        resident: of the whole process.
-        startup: see Meter.
-        backlog: the replication backlog.
-        replicas, clients: the buffers of their connections.
+        names: also LOCAL, if it was among the arguments.
+        rows: those of the sections, in the order of INFO; None if they are too many or too long for one step.
     """
 
-    used: int
-    held: int
-    resident: int
-    peak: int
-    startup: int
-    backlog: int
-    replicas: int
-    clients: int
-
-    @classmethod
-    def of(cls, node: ProcessContext) -> MemoryAccount:
-        heap = node.engine.keyspace.memory()
-        counts = node.pump.census.count()
-        effects = node.engine.effects
-        return cls(
-            used=heap["used_bytes"],
-            held=heap["held_bytes"],
-            resident=resident_bytes(),
-            peak=max(heap["used_bytes"], node.meter.peak_bytes),
-            startup=node.meter.startup_bytes,
-            backlog=effects.held_bytes if effects.active else 0,
-            replicas=counts.replica_bytes,
-            clients=counts.client_bytes,
-        )
-
-    @property
-    def overhead(self) -> int:
-        """The memory that the process needs besides keys and values."""
-        return self.startup + self.backlog + self.replicas + self.clients
-
-    @property
-    def fragmentation(self) -> float:
-        """Resident memory divided by memory with a known use. As in Redis, that includes `startup`."""
-        return ratio(self.resident, self.used + self.overhead)
-
-    @property
-    def lost(self) -> int:
-        """Resident memory without a known use; negative when some of it is not resident (yet)."""
-        return self.resident - self.used - self.overhead
+    names: frozenset[str]
+    rows: tuple[_Row, ...] | None
 
 
 def ratio(part: int, whole: int) -> float:
@@ -128,32 +93,34 @@ def ratio(part: int, whole: int) -> float:
 
 def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
     """The text of INFO. See `section_names` for `wanted`."""
-    return at_once(render_in_steps(node, wanted))
+    choice = choose([as_bytes(each) for each in wanted])
+    return at_once(render_in_steps(node, choice)).decode("utf-8", "surrogateescape")
 
 
-def render_in_steps(node: ProcessContext, wanted: Sequence[str]) -> Steps[str]:
-    """As `render`. The sections _AT_THE_REQUEST show the moment at which it arrived."""
-    chosen = _chosen(section_names(wanted)) if wanted else _USUAL
-    ready: dict[str, Section] = {}
-    for title, source, _ in chosen:
-        if title in _AT_THE_REQUEST:
-            section = source(node)
-            assert not isinstance(section, _Long), title
-            ready[title] = section if isinstance(section, str) else list(section)
-
-    lines = Lines()
-    for title, source, is_optional in chosen:
-        if title in _BEGIN_A_STEP and len(chosen) > 1:
-            yield
-        section = ready[title] if title in ready else source(node)
-        if isinstance(section, _Long):
-            section = yield from section.steps
-        lines.add_section(title, section, is_optional)
-    return str(lines)
+def render_in_steps(node: ProcessContext, choice: Choice) -> Steps[bytes]:
+    """The same for a Choice."""
+    if choice.rows is not None:
+        return sections_text(node, choice.rows)
+    return format_sections((yield from collect_lines(node, choice.names)))
 
 
-def _chosen(names: Set[str]) -> list[tuple[str, _Source, bool]]:
-    return [(*row, name in _OPTIONAL) for name, row in _SECTIONS.items() if name in names]
+def choose(words: Sequence[bytes]) -> Choice:
+    """Reads the arguments of INFO."""
+    if len(words) < len(_TITLES) and sum(map(len, words)) <= _REMEMBERED_BYTES_MAX:
+        return _remembered_choice(*words)
+    return _choice(*{word.lower() for word in with_checkpoints(words) if len(word) <= _REMEMBERED_BYTES_MAX})
+
+
+def _choice(*words: bytes) -> Choice:
+    names = section_names([word.decode("latin-1") for word in words]) & {*_TITLES, LOCAL}
+    if not names <= _QUICK:
+        return Choice(frozenset(names), None)
+
+    rows = [(title, _SOURCES[name], name in _OPTIONAL) for name, title in _TITLES.items() if name in names]
+    return Choice(frozenset(names), tuple(rows))
+
+
+_remembered_choice: Final = lru_cache(maxsize=64)(_choice)
 
 
 def section_names(wanted: Sequence[str]) -> set[str]:
@@ -167,67 +134,47 @@ def section_names(wanted: Sequence[str]) -> set[str]:
     if "default" in names or names <= {LOCAL}:
         names |= _DEFAULT
     if names & {"all", "everything"}:
-        names |= _SECTIONS.keys()
+        names |= _TITLES.keys()
     return names
 
 
-def collect(node: ProcessContext, names: Set[str]) -> Steps[dict[str, list[tuple[str, object]]]]:
-    """The fields of these sections, in the order of INFO. A number may come as its text."""
+def collect_lines(node: ProcessContext, names: Set[str]) -> Steps[dict[str, bytes]]:
+    """The lines of these sections, in the order of INFO. Those _AT_THE_REQUEST show the same moment."""
+    ready = {name: finished(_SOURCES[name](node)) for name in _AT_THE_REQUEST if name in names}
+
     sections = {}
-    for name, (_, source) in _SECTIONS.items():
-        if name in names:
-            section = source(node)
-            if isinstance(section, _Long):
-                section = yield from section.steps
-            sections[name] = _as_fields(section)
+    for name in filter(names.__contains__, _TITLES):
+        if name in ready:
+            sections[name] = ready[name]
+        elif name in _IN_STEPS:
+            sections[name] = finished((yield from _IN_STEPS[name](node)))
+        else:
             yield
+            sections[name] = finished(_SOURCES[name](node))
     return sections
 
 
-def format_sections(sections: Mapping[str, Iterable[tuple[str, object]]]) -> str:
-    """The text of INFO for these sections and their fields."""
+def collect(node: ProcessContext, names: Set[str]) -> Steps[dict[str, list[tuple[str, object]]]]:
+    """Like `collect_lines`, with each field's name and text."""
+    sections = {}
+    for name, lines in (yield from collect_lines(node, names)).items():
+        yield
+        sections[name] = split_lines(lines)
+    return sections
+
+
+def format_sections(sections: Mapping[str, Section]) -> bytes:
+    """The text of INFO for these sections."""
     lines = Lines()
     for name, fields in sections.items():
-        lines.add_section(_SECTIONS[name][0], fields, name in _OPTIONAL)
-    return str(lines)
+        lines.add_section(_TITLES[name], fields, name in _OPTIONAL)
+    return bytes(lines)
 
 
-def _as_fields(section: Section) -> list[tuple[str, object]]:
-    return split_lines(section) if isinstance(section, str) else list(section)
-
-
-def _as_lines(fields: Iterable[tuple[str, object]]) -> str:
-    lines = Lines()
-    lines.add(fields)
-    return str(lines)
-
-
-def _server(node: ProcessContext) -> str:
-    config, engine, now_us, stops_in_ms = node.config, node.engine, node.clock_us(), node.stops_in_ms
-    up_s = max(0, engine.monotonic_now_ms - node.started_ms) // 1000
-    supervised, port, hz, location = config.rendered(_configured_lines)
-    stopping = "" if stops_in_ms is None else f"shutdown_in_milliseconds:{stops_in_ms}\r\n"
-    return (
-        f"{_VERSIONS}"
-        f"redis_mode:{'cluster' if engine.cluster else 'standalone'}\r\n"
-        f"{_PLATFORM}"
-        f"grapevine_python_blocks:{node.meter.process().python_blocks}\r\n"
-        f"process_id:{os.getpid()}\r\n"
-        f"{supervised}"
-        f"run_id:{node.run_id}\r\n"
-        f"{port}"
-        f"server_time_usec:{now_us}\r\n"
-        f"uptime_in_seconds:{up_s}\r\n"
-        f"uptime_in_days:{up_s // 86400}\r\n"
-        f"{hz}"
-        f"lru_clock:{now_us // 1_000_000 % (1 << 24)}\r\n"  # as Redis defines it
-        f"executable:{sys.executable}\r\n"
-        "io_threads_active:0\r\n"
-        f"{stopping}"
-        f"config_file:{'' if config.file is None else _real_path(config.file)}\r\n"
-        f"{location}"
-        f"{_as_lines(node.info_sections.get('server', tuple)())}"
-    )
+def _server(node: ProcessContext) -> bytes:
+    config = node.config
+    config_file = "" if config.file is None else str(_real_path(config.file))
+    return server_lines(node, config.rendered(_settled_lines), config_file)
 
 
 def _real_path(file: Path) -> Path:
@@ -244,15 +191,17 @@ def _resolved(file: Path, *_identity: int) -> Path:
     return file.resolve()
 
 
-def _configured_lines(config: Config) -> tuple[str, str, str, str]:
+def _settled_lines(config: Config) -> tuple[bytes, ...]:
     """The parts of the section `server` that depend only on parameters."""
     zone, hz = config.text("zone"), config.integer("hz")
     place = [("zone", zone), ("availability_zone", zone), ("machine", config.text("machine"))]
     return (
-        _as_lines([("process_supervised", config.text("supervised"))]),
-        _as_lines([("tcp_port", config.integer("port"))]),
-        _as_lines([("hz", hz), ("configured_hz", hz)]),
-        _as_lines([*_listeners(config), *place]),
+        finished(_VERSIONS),
+        finished(_PLATFORM),
+        finished([("process_supervised", config.text("supervised"))]),
+        finished([("tcp_port", config.integer("port"))]),
+        finished([("hz", hz), ("configured_hz", hz)]),
+        finished([*_listeners(config), *place]),
     )
 
 
@@ -263,9 +212,9 @@ def _listeners(config: Config) -> Fields:
             yield f"listener{number}", f"name={kind}{binds},port={port}"
 
 
-def _memory(node: ProcessContext) -> str:
-    memory = MemoryAccount.of(node)
-    return memory_lines(node, scripts_in(node.engine), memory, budget_fields(node, memory.resident))
+def _memory(node: ProcessContext) -> bytes:
+    resident = resident_bytes()
+    return memory_lines(node, resident, budget_fields(node, resident))
 
 
 def budget_fields(node: ProcessContext, resident: int | None = None) -> list[tuple[str, object]]:
@@ -308,26 +257,26 @@ def _without_replication(node: ProcessContext) -> Fields:
     yield "repl_backlog_histlen", effects.offset - effects.start
 
 
-_MODULES: Final = _as_lines(
+_MODULES: Final = finished(
     ("module", f"name={module.name},ver={module.version},api=1,filters=0,usedby=[],using=[],options=[]")
     for module in MODULES
 )
 
 
-def _commandstats(node: ProcessContext) -> str:
+def _commandstats(node: ProcessContext) -> bytes:
     return commandstats_lines(node.engine.registry.used(), node.engine.ticks_per_us)
 
 
 def _latencystats(node: ProcessContext) -> Steps[Section]:
     if not node.config.flag("latency-tracking"):
-        return ""
+        return b""
     percents = node.config.text("latency-tracking-info-percentiles").split()
 
     lines = []
     for command in node.engine.registry.used():
         lines.append(latency_line(command, percents, node.engine.ticks_per_us))
         yield
-    return "".join(lines)
+    return b"".join(lines)
 
 
 def _users(node: ProcessContext) -> Steps[Section]:
@@ -359,43 +308,51 @@ def _keyspace(node: ProcessContext) -> Fields:
         yield f"db{number}", f"keys={keys},expires={expires},avg_ttl={average_ms},subexpiry={hashes}"
 
 
-_SECTIONS: Final[dict[str, tuple[str, _Source]]] = {
-    "server": ("Server", _server),
-    "clients": ("Clients", clients_lines),
-    "memory": ("Memory", _memory),
-    "tiering": ("Tiering", lambda node: node.info_sections.get("tiering", tuple)()),
-    "compression": ("Compression", lambda node: compression.info_fields(node.engine)),
-    "persistence": ("Persistence", _persistence),
-    "stats": ("Stats", lambda node: stats_lines(node, scripts_in(node.engine))),
-    "replication": ("Replication", _replication),
-    "cpu": ("CPU", cpu_lines),
-    "modules": ("Modules", lambda _: _MODULES),
-    "commandstats": ("Commandstats", _commandstats),
-    "errorstats": ("Errorstats", _errorstats),
-    "latencystats": ("Latencystats", lambda node: _Long(_latencystats(node))),
-    "cluster": ("Cluster", _cluster),
-    "search": ("Search", lambda node: search_info(node.engine)),
-    "namespaces": ("Namespaces", lambda node: namespace_fields(node.engine)),
-    "users": ("Users", lambda node: _Long(_users(node))),
-    "hitratio": ("Hitratio", _hitratio),
-    "prefixes": ("Prefixes", lambda node: prefix_fields(node.engine, node.clock_us() // 1000)),
-    "databases": ("Databases", lambda node: database_fields(node.engine)),
-    "keyspace": ("Keyspace", _keyspace),
+_TITLES: Final = {
+    title.lower(): title
+    for title in """
+        Server Clients Memory Tiering Compression Persistence Stats Replication CPU Modules Commandstats
+        Errorstats Latencystats Cluster Search Namespaces Users Hitratio Prefixes Databases Keyspace
+    """.split()  # noqa: SIM905
+}
+_SOURCES: Final[dict[str, _Source]] = {
+    "server": _server,
+    "clients": clients_lines,
+    "memory": _memory,
+    "tiering": lambda node: node.info_sections.get("tiering", tuple)(),
+    "compression": lambda node: compression.info_fields(node.engine),
+    "persistence": _persistence,
+    "stats": stats_lines,
+    "replication": _replication,
+    "cpu": cpu_lines,
+    "modules": lambda _: _MODULES,
+    "commandstats": _commandstats,
+    "errorstats": _errorstats,
+    "cluster": _cluster,
+    "search": lambda node: search_info(node.engine),
+    "namespaces": lambda node: namespace_fields(node.engine),
+    "hitratio": _hitratio,
+    "prefixes": lambda node: prefix_fields(node.engine, node.clock_us() // 1000),
+    "databases": lambda node: database_fields(node.engine),
+    "keyspace": _keyspace,
+}
+# These grow with the commands or the users.
+_IN_STEPS: Final[dict[str, Callable[[ProcessContext], Steps[Section]]]] = {
+    "latencystats": _latencystats,
+    "users": _users,
 }
 # Redis lacks these sections.
 _OPTIONAL: Final = frozenset({"compression", "search", "namespaces", "users", "prefixes", "databases"})
 # Monitors and tools compare the counters of these with each other.
-_AT_THE_REQUEST: Final = frozenset(
-    {"Clients", "Memory", "Stats", "Replication", "Commandstats", "Errorstats", "Keyspace"}
-)
-# These divide the rest into steps of about equal cost.
-_BEGIN_A_STEP: Final = frozenset({"Server", "Cluster", "Hitratio"})
-_DEFAULT: Final = frozenset(_SECTIONS) - {
+_AT_THE_REQUEST: Final = (
+    "clients",
+    "memory",
+    "stats",
+    "replication",
     "commandstats",
-    "latencystats",
-    "users",
-    "hitratio",
-    "prefixes",
-    "databases",
-}
-_USUAL: Final = _chosen(_DEFAULT)
+    "errorstats",
+    "keyspace",
+)
+_DEFAULT: Final = frozenset(_TITLES) - {"commandstats", "hitratio", "prefixes", "databases", *_IN_STEPS}
+# Together, these take about one slice.
+_QUICK: Final = _DEFAULT | {"commandstats", "prefixes", LOCAL}

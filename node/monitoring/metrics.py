@@ -19,7 +19,7 @@ from client.user_figures import parse_users
 from node.cluster.member_node import ClusterNode
 from node.engine.requests.steps import Steps
 from node.monitoring.http import HttpRequest, HttpResponse, Page
-from node.monitoring.info import collect, format_sections, section_names
+from node.monitoring.info import collect_lines, section_names
 from node.monitoring.info_metrics import add_field
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.monitoring.readiness import healthz, readyz
@@ -76,9 +76,9 @@ def _metrics_text(
     process: ProcessContext, slots: SlotMetrics | None, users: UserMetrics | None
 ) -> Steps[str]:
     info: dict[str, str] = {}
-    sections = yield from collect(process, section_names(["everything"]))
-    for section, fields in sections.items():
-        info |= parse_fields(format_sections({section: fields}))
+    sections = yield from collect_lines(process, section_names(["everything"]))
+    for lines in sections.values():
+        info |= parse_fields(lines)
         yield
 
     out = Exposition()

@@ -220,7 +220,7 @@ class Monitoring:
             sections["cluster"] = stand_alone_info(sections["cluster"])
 
         yield
-        return format_sections(sections).encode("utf-8", "surrogateescape")
+        return format_sections(sections)
 
     async def _report(
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]

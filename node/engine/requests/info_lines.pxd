@@ -3,15 +3,20 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from node.engine.memory.buf cimport Buf
+from node.engine.memory.span cimport Span
 
 
 @cython.final
 cdef class Lines:
     cdef Buf _text
 
+    cdef bytes text(self)
+    cdef int put(self, Span piece) except -1  # as it is
     cdef int number(self, str name, int64_t value) except -1
     cdef int decimal(self, str name, double value, int places=*) except -1
     cdef int percent(self, str name, double share) except -1
     cdef int size(self, str name, int64_t size_bytes) except -1  # and the line `name_human`
+    cdef int human(self, str name, int64_t size_bytes) except -1
     cdef int field(self, str name, object value) except -1
     cpdef add(self, object fields)
+    cpdef add_section(self, str title, object fields, bint optional)

@@ -1,20 +1,21 @@
 """The inner loops of INFO. They are compiled because many clients ask for all 200 lines on each new connection."""
 
 cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.long cimport PyLong_AsLongLongAndOverflow
-from cpython.unicode cimport PyUnicode_DATA, PyUnicode_DecodeUTF8, PyUnicode_FindChar, PyUnicode_GET_LENGTH
+from cpython.unicode cimport PyUnicode_DATA, PyUnicode_FindChar, PyUnicode_GET_LENGTH
 from libc.math cimport llrintl
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
-from node.engine.memory.span cimport int64_to_bytes
+from node.engine.memory.span cimport Span, int64_to_bytes
 from node.engine.requests.registry cimport Command
 
 cdef extern from "Python.h":
     bint PyUnicode_IS_ASCII(object text)
 
 cdef enum:
-    USUAL_BYTES = 8192  # room for the default sections
+    FIRST_BYTES = 1024  # the most that malloc has at hand
     DIGITS_MAX = 24
 
 
@@ -22,7 +23,7 @@ cdef inline int _append_text(Buf *lines, str text) except -1:
     cdef bytes encoded
     if PyUnicode_IS_ASCII(text):
         return buf_append(lines, PyUnicode_DATA(text), PyUnicode_GET_LENGTH(text))
-    encoded = text.encode("utf-8", "surrogatepass")
+    encoded = text.encode("utf-8", "surrogateescape")
     return buf_append(lines, <const char *> encoded, len(encoded))
 
 
@@ -80,16 +81,22 @@ cdef inline int _append_name(Buf *lines, str name) except -1:
 
 @cython.final
 cdef class Lines:
-    """Collects the lines of INFO. `str` returns them."""
+    """Collects the lines of INFO. `bytes` returns them."""
 
     def __cinit__(self):
-        buf_reserve(&self._text, USUAL_BYTES)
+        buf_reserve(&self._text, FIRST_BYTES)
 
     def __dealloc__(self):
         buf_free(&self._text)
 
-    def __str__(self):
-        return PyUnicode_DecodeUTF8(<const char *> self._text.data, self._text.used_bytes, "surrogatepass")
+    def __bytes__(self):
+        return self.text()
+
+    cdef bytes text(self):
+        return PyBytes_FromStringAndSize(<const char *> self._text.data, self._text.used_bytes)
+
+    cdef int put(self, Span piece) except -1:
+        return buf_append(&self._text, piece.at, piece.len_bytes)
 
     cdef int number(self, str name, int64_t value) except -1:
         _append_name(&self._text, name)
@@ -109,7 +116,10 @@ cdef class Lines:
     cdef int size(self, str name, int64_t size_bytes) except -1:
         self.number(name, size_bytes)
         _append_text(&self._text, name)
-        _append_name(&self._text, "_human")
+        return self.human("_human", size_bytes)
+
+    cdef int human(self, str name, int64_t size_bytes) except -1:
+        _append_name(&self._text, name)
         _append_human(&self._text, <double> size_bytes)
         return buf_append(&self._text, b"\r\n", 2)
 
@@ -120,13 +130,13 @@ cdef class Lines:
 
     cpdef add(self, object fields):
         """Adds finished lines, or a line for each pair of name and value. A bool is 1 or 0, other values are as in an f-string."""
-        if type(fields) is str:
-            _append_text(&self._text, fields)
+        if type(fields) is bytes:
+            buf_append(&self._text, PyBytes_AS_STRING(fields), PyBytes_GET_SIZE(fields))
         else:
             for name, value in fields:
                 self.field(<str?> name, value)
 
-    def add_section(self, str title not None, object fields, bint optional):
+    cpdef add_section(self, str title, object fields, bint optional):
         """Like `add`, below a title. An `optional` section without fields is left out."""
         cdef Py_ssize_t begin = self._text.used_bytes, body
         _append_text(&self._text, "\r\n# " if begin else "# ")
@@ -138,8 +148,28 @@ cdef class Lines:
             self._text.used_bytes = begin
 
 
-def split_lines(str text not None):
+def finished(object fields):
+    """The lines that `Lines.add` makes of them."""
+    cdef Lines lines
+    if type(fields) is bytes:
+        return fields
+    lines = Lines()
+    lines.add(fields)
+    return lines.text()
+
+
+def sections_text(node, tuple rows not None):
+    """The text of these sections. A row has the title, a function of `node` that gives the fields, and `optional`."""
+    cdef Lines lines = Lines()
+    cdef tuple row
+    for row in rows:
+        lines.add_section(row[0], row[1](node), row[2])
+    return lines.text()
+
+
+def split_lines(bytes lines not None):
     """The name and the value of each of these finished lines."""
+    cdef str text = lines.decode("utf-8", "surrogateescape")
     cdef Py_ssize_t begin = 0, colon, end
     cdef list fields = []
     while (end := PyUnicode_FindChar(text, "\r", begin, len(text), 1)) >= 0:
@@ -154,14 +184,14 @@ def decimal(double value, int places=2):
     """A number with so many decimal places."""
     cdef Lines lines = Lines()
     _append_decimal(&lines._text, value, places)
-    return str(lines)
+    return lines.text().decode()
 
 
 def human(double size_bytes):
     """Bytes for people, as Redis writes them: `1.61M`."""
     cdef Lines lines = Lines()
     _append_human(&lines._text, size_bytes)
-    return str(lines)
+    return lines.text().decode()
 
 
 def total_ticks(tuple commands not None):
@@ -193,7 +223,7 @@ def commandstats_lines(list commands not None, double ticks_per_us):
         _append_count(text, ",rejected_calls=", command.rejected)
         _append_count(text, ",failed_calls=", command.failed)
         buf_append(text, b"\r\n", 2)
-    return str(lines)
+    return lines.text()
 
 
 cdef int _append_count(Buf *lines, str label, int64_t count) except -1:
@@ -205,7 +235,7 @@ def latency_line(Command command not None, list percents not None, double ticks_
     """A command's line in the section `latencystats`, if it has one. The `percents` are texts, as they were configured."""
     cdef list classes = command.latencies()
     if not (percents and classes):
-        return ""
+        return b""
 
     cdef Lines lines = Lines()
     _append_text(&lines._text, "latency_percentiles_usec_")
@@ -214,7 +244,7 @@ def latency_line(Command command not None, list percents not None, double ticks_
         _append_text(&lines._text, f",p{percent}=" if at else f"p{percent}=")
         _append_decimal(&lines._text, percentile_us(classes, float(percent), ticks_per_us), 3)
     buf_append(&lines._text, b"\r\n", 2)
-    return str(lines)
+    return lines.text()
 
 
 cpdef double percentile_us(list classes, double percent, double ticks_per_us) except -1:

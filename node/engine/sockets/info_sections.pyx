@@ -1,17 +1,27 @@
 """The sections of INFO that consist of counters and sizes. node/monitoring/info.py has the others, and the rules for all.
 
-Each function takes the ProcessContext and returns finished lines. `scripts` is the result of `scripts_in`.
+Each function takes the ProcessContext and returns finished lines.
 """
 
+cimport cython
 from libc.stdint cimport int64_t
+from libc.string cimport strlen
 from posix.resource cimport RUSAGE_CHILDREN, RUSAGE_SELF, getrusage, rusage
+from posix.unistd cimport getpid
 
 from node.engine.data.keyspace cimport Keyspace
+from node.engine.memory.span cimport span_of
 from node.engine.requests.engine cimport Counters, Engine
 from node.engine.requests.info_lines cimport Lines
+from node.engine.requests.registry cimport Command
+from node.engine.scripts.scripts cimport Scripts, scripts_of
 
+import sys
+
+from node.engine.data.accounts import HeapAccounts
 from node.engine.data.survey import lazyfreed_objects, pending_objects, spared_bytes, stale_share
 from node.engine.requests.pubsub import BY_WORD
+from node.engine.requests.queries import QUERIES
 
 cdef extern from "<sys/resource.h>":
     enum: RUSAGE_THREAD
@@ -19,6 +29,36 @@ cdef extern from "<sys/resource.h>":
 
 cdef inline double _ratio(int64_t part, int64_t whole) noexcept:
     return <double> part / <double> whole if whole else 0
+
+
+def server_lines(node, tuple settled not None, str config_file not None):
+    """The section `server`. `settled` has the runs of lines that depend only on parameters."""
+    cdef Lines lines = Lines()
+    cdef Engine engine = <Engine?> node.engine
+    cdef int64_t now_us = node.clock_us()
+    cdef int64_t up_s = max(0, engine.monotonic_ms - <int64_t> node.started_ms) // 1000
+    versions, platform, supervised, port, hz, location = settled
+    lines.add(versions)
+    lines.field("redis_mode", "cluster" if engine.cluster else "standalone")
+    lines.add(platform)
+    lines.number("grapevine_python_blocks", node.meter.process().python_blocks)
+    lines.number("process_id", getpid())
+    lines.add(supervised)
+    lines.field("run_id", node.run_id)
+    lines.add(port)
+    lines.number("server_time_usec", now_us)
+    lines.number("uptime_in_seconds", up_s)
+    lines.number("uptime_in_days", up_s // 86400)
+    lines.add(hz)
+    lines.number("lru_clock", now_us // 1000000 % (1 << 24))  # as Redis defines it
+    lines.field("executable", sys.executable)
+    lines.number("io_threads_active", 0)
+    if (stops_in_ms := node.stops_in_ms) is not None:
+        lines.number("shutdown_in_milliseconds", stops_in_ms)
+    lines.field("config_file", config_file)
+    lines.add(location)
+    lines.add(node.info_sections.get("server", tuple)())
+    return lines.text()
 
 
 def clients_lines(node):
@@ -39,13 +79,100 @@ def clients_lines(node):
     lines.number("total_watched_keys", len(engine.watched))
     lines.number("total_blocking_keys", engine.waiters.key_count)
     lines.number("total_blocking_keys_on_nokey", engine.waiters.gone_key_count)
-    return str(lines)
+    return lines.text()
 
 
-def memory_lines(node, scripts, memory, budget_fields):
-    """The section `memory`, from a MemoryAccount and the fields of the memory budget."""
+@cython.final
+cdef class MemoryAccount:
+    """The memory use of a process, in bytes.
+
+    Attributes:
+        used: by keys and values. maxmemory limits this.
+        held: the pages that their allocator has taken from the system.
+        resident: of the whole process.
+        startup: see Meter.
+        backlog: the replication backlog.
+        replicas, clients: the buffers of their connections.
+    """
+
+    cdef readonly int64_t used, held, resident, peak, startup, backlog, replicas, clients
+
+    def __init__(self, *, used, held, resident, peak, startup, backlog, replicas, clients):
+        self.used, self.held, self.resident, self.peak = used, held, resident, peak
+        self.startup, self.backlog, self.replicas, self.clients = startup, backlog, replicas, clients
+
+    @property
+    def overhead(self):
+        """The memory that the process needs besides keys and values."""
+        return self.startup + self.backlog + self.replicas + self.clients
+
+    @property
+    def fragmentation(self):
+        """Resident memory divided by memory with a known use. As in Redis, that includes `startup`."""
+        return _ratio(self.resident, self.used + self.overhead)
+
+    @property
+    def lost(self):
+        """Resident memory without a known use; negative when some of it is not resident (yet)."""
+        return self.resident - self.used - self.overhead
+
+
+cpdef MemoryAccount memory_account(node, int64_t resident_bytes):
+    """The account of the process at this moment."""
+    cdef MemoryAccount memory = MemoryAccount.__new__(MemoryAccount)
+    cdef Engine engine = <Engine?> node.engine
+    counts = node.pump.census.count()
+    meter = node.meter
+
+    memory.used = engine.keyspace.store.heap.used_bytes
+    memory.held = engine.keyspace.store.heap.held_bytes
+    memory.resident = resident_bytes
+    memory.peak = max(memory.used, <int64_t> meter.peak_bytes)
+    memory.startup = meter.startup_bytes
+    memory.backlog = (<object> engine.effects).held_bytes if engine.effects.active else 0
+    memory.replicas = counts.replica_bytes
+    memory.clients = counts.client_bytes
+    return memory
+
+
+def budget_accounts(pump, int64_t resident_bytes, int64_t set_aside_bytes):
+    """The accounts of the memory budget, in the order of node.memory.budget.Usage, up to `process`.
+
+    Args:
+        set_aside_bytes: what running snapshots hold outside the keyspace's heap.
+    """
+    cdef Engine engine = <Engine?> pump.engine
+    cdef Scripts lua = scripts_of(engine)
+    keyspace = <object> engine.keyspace
+    heap = HeapAccounts(keyspace)
+    counts = pump.census.count()
+
+    cdef int64_t held = heap.held, wanted = heap.wanted, loose = heap.loose, kept = heap.kept_for_snapshots
+    cdef int64_t indexes = heap.indexes, old_copy = heap.old_copy
+    cdef int64_t keys = max(0, wanted - indexes - old_copy)
+    cdef int64_t fragmentation = max(0, held - wanted - loose - kept)
+
+    cdef int64_t buffers = counts.client_bytes - counts.argument_bytes
+    cdef int64_t replication = (<object> engine.effects).held_bytes + counts.replica_bytes
+    cdef int64_t scripts = lua.used_bytes + lua.cache.text_bytes + lua.library_bytes
+    cdef int64_t queries = QUERIES.used_bytes
+    cdef int64_t namespaces = 0 if keyspace.namespaces is None else keyspace.namespaces.held_bytes
+    cdef int64_t forecast = 0 if keyspace.forecast is None else keyspace.forecast.held_bytes
+
+    cdef int64_t known = held + namespaces + forecast + buffers + replication + set_aside_bytes + scripts + queries
+    return (
+        keys, indexes, old_copy, fragmentation, buffers + loose, replication, set_aside_bytes + kept, scripts, queries,
+        namespaces, forecast, max(0, resident_bytes - known),
+    )
+
+
+def memory_lines(node, int64_t resident_bytes, budget_fields):
+    """The section `memory`, which ends with the fields of the memory budget."""
     cdef Lines lines = Lines()
     cdef Engine engine = <Engine?> node.engine
+    cdef Scripts scripts = scripts_of(engine)
+    cdef MemoryAccount memory = memory_account(node, resident_bytes)
+    cdef int64_t lua_bytes = scripts.used_bytes
     cdef int64_t used = memory.used, held = memory.held, resident = memory.resident, overhead = memory.overhead
     meter = node.meter
     lines.size("used_memory", used)
@@ -53,17 +180,16 @@ def memory_lines(node, scripts, memory, budget_fields):
     lines.size("used_memory_peak", memory.peak)
     lines.size("total_system_memory", meter.process().system_bytes)
     lines.size("maxmemory", node.config.integer("maxmemory"))
-    lines.size("used_memory_lua", scripts.used_bytes)
-    lines.size("used_memory_vm_total", scripts.used_bytes)
+    lines.size("used_memory_lua", lua_bytes)
+    lines.size("used_memory_vm_total", lua_bytes)
     lines.size("used_memory_scripts", scripts.cache.text_bytes + scripts.library_bytes)
     lines.number("used_memory_peak_time", meter.peak_s)
     lines.percent("used_memory_peak_perc", _ratio(used, memory.peak))
     lines.number("used_memory_overhead", overhead)
     lines.number("used_memory_startup", memory.startup)
     lines.number("used_memory_dataset", used)
-    beside = overhead - memory.startup
-    lines.percent("used_memory_dataset_perc", _ratio(used, used + beside))
-    lines.number("used_memory_vm_eval", scripts.used_bytes)  # functions share the interpreter
+    lines.percent("used_memory_dataset_perc", _ratio(used, used + overhead - memory.startup))
+    lines.number("used_memory_vm_eval", lua_bytes)  # functions share the interpreter
     lines.number("used_memory_vm_functions", 0)
     lines.number("used_memory_scripts_eval", scripts.cache.text_bytes)
     lines.number("used_memory_functions", scripts.library_bytes)
@@ -93,10 +219,10 @@ def memory_lines(node, scripts, memory, budget_fields):
     lines.number("lazyfree_pending_objects", pending_objects(engine.keyspace))
     lines.number("lazyfreed_objects", lazyfreed_objects(engine.keyspace))
     lines.add(budget_fields)
-    return str(lines)
+    return lines.text()
 
 
-def stats_lines(node, scripts):
+def stats_lines(node):
     """The section `stats`."""
     cdef Lines lines = Lines()
     cdef Engine engine = <Engine?> node.engine
@@ -128,7 +254,7 @@ def stats_lines(node, scripts):
         lines.number(name, events.get(name, 0))
     lines.number("evicted_keys", keyspace.evicted)
     lines.number("evicted_clients", events.get("evicted_clients", 0))
-    lines.number("evicted_scripts", scripts.cache.evicted)
+    lines.number("evicted_scripts", scripts_of(engine).cache.evicted)
     exceeding_ms = meter.exceeding_ms()
     lines.number("total_eviction_exceeded_time", meter.exceeded_ms + exceeding_ms)
     lines.number("current_eviction_exceeded_time", exceeding_ms)
@@ -168,12 +294,12 @@ def stats_lines(node, scripts):
     lines.number("grapevine_looks_before_sleep", meter.busy_polls)
     lines.number("grapevine_looks_that_found", meter.finds)
     lines.number("grapevine_looked_usec", meter.busy_polled_us)
-    return str(lines)
+    return lines.text()
 
 
-cdef int64_t _calls(Engine engine, str name) except -1:
-    row = engine.registry.get(name)
-    return 0 if row is None else row.calls
+cdef int64_t _calls(Engine engine, const char *word) except -1:
+    cdef void *row = engine.registry.find(span_of(word, strlen(word)))
+    return 0 if row == NULL else (<Command> row).calls
 
 
 # No process is forked, and one thread serves all clients.
@@ -193,7 +319,7 @@ def cpu_lines(_node):
     _add_times(lines, RUSAGE_SELF, "used_cpu_sys", "used_cpu_user")
     _add_times(lines, RUSAGE_CHILDREN, "used_cpu_sys_children", "used_cpu_user_children")
     _add_times(lines, RUSAGE_THREAD, "used_cpu_sys_main_thread", "used_cpu_user_main_thread")  # commands run in the main one
-    return str(lines)
+    return lines.text()
 
 
 cdef int _add_times(Lines lines, int who, str system_name, str user_name) except -1:

@@ -8,7 +8,8 @@ from client.topology import parse_fields
 from node.config.cluster_parameters import compared_values
 from node.engine.requests.info_lines import decimal, human
 from node.engine.requests.reply import Verbatim
-from node.monitoring.info import MemoryAccount, render
+from node.engine.sockets.info_sections import MemoryAccount
+from node.monitoring.info import render
 from node.recorders.meter import Meter, Rates
 from node.version import REDIS_VERSION
 from tests.support.engines import info
