@@ -6,9 +6,9 @@ shards are added or a database is spread. Tools still see the cluster (slot_map.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from client.connection import NO_CLUSTER
 from node.context import process_of
@@ -18,6 +18,8 @@ from router.proxy.slot_map import is_application
 if TYPE_CHECKING:
     from node.command_table import CommandSpec
     from node.engine.requests.session import Session
+
+_OWN_LINE: Final = re.compile(rb"^grapevine_\w+:[^:\n]*\n", re.MULTILINE)
 
 
 def hides_cluster(session: Session) -> bool:
@@ -44,7 +46,6 @@ def unless_hidden(spec: CommandSpec) -> CommandSpec:
     return replace(spec, handler=answer)
 
 
-def stand_alone_info(fields: Iterable[tuple[str, object]]) -> list[tuple[str, object]]:
+def stand_alone_info(lines: bytes) -> bytes:
     """The section `cluster` of INFO. Our own fields stay, unless they have a colon, at which Ray aborts."""
-    own = [(name, value) for name, value in fields if name.startswith("grapevine_") and ":" not in str(value)]
-    return [("cluster_enabled", 0), *own]
+    return b"cluster_enabled:0\r\n" + b"".join(_OWN_LINE.findall(lines))

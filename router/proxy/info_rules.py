@@ -7,12 +7,12 @@ sum          is added up over the primaries
 counter      the same, with former primaries. Otherwise a failover would look like a reset
 smallest, largest   of the primaries' values
 worst        is the first word among the primaries' that names a problem, or else the first
-derived      is computed from the members' figures by info.py, namespaces.py or user_figures.py
+derived      is computed from the members' figures by info.py, info_join.pyx, namespaces.py or user_figures.py
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final, Literal
 
@@ -20,9 +20,6 @@ type Rule = Literal[
     "router", "one_server", "clients", "sum", "counter", "smallest", "largest", "worst", "derived"
 ]
 
-JOINS: Final[dict[Rule, Callable[[Iterable[int]], int]]] = {
-    "sum": sum, "counter": sum, "smallest": min, "largest": max, "worst": max,
-}  # fmt: skip
 # Cluster clients go by cluster_enabled.
 ONE_SERVER: Final = {"redis_mode": "standalone", "role": "master", "master_failover_state": "no-failover"}
 

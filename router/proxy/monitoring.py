@@ -14,13 +14,13 @@ import trio
 from client.resp import ErrorReply, ReplyParser, encode_bulk, encode_command
 from client.user_figures import user_fields
 from node.commands import commands_by_name
-from node.commands.arguments import shown
 from node.context import ProcessContext
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.proxy.forwarding import Client
+from node.engine.requests.info_lines import finished, split_lines
 from node.engine.requests.reply import CONNECTING_MARK, POLL_NAME, CommandError, Reply, Verbatim
 from node.engine.requests.steps import SharedSteps, Steps, in_slices
-from node.monitoring.info import LOCAL, collect, format_sections, section_names
+from node.monitoring.info import LOCAL, choose, collect_lines, format_sections
 from node.network.endpoints import info_for
 from router.proxy import info, reports
 from router.proxy.attempts import timed_out
@@ -51,14 +51,13 @@ def _is_outage(reply: bytes) -> bool:
 
 
 class _Question(NamedTuple):
-    """All that makes one client's INFO differ from another's. The last two are whole sections."""
+    """All that makes one client's INFO differ from another's. The last is a whole section."""
 
     names: frozenset[str]
     layout: DatabaseLayout
     is_loading: bool
     hides_cluster: bool
-    hitratio: tuple[tuple[str, object], ...]
-    users: tuple[tuple[str, object], ...]
+    users: bytes
 
 
 def _info_steps(client: Client, text: SharedSteps[bytes]) -> Steps[Reply]:
@@ -105,7 +104,6 @@ class Monitoring:
         self._forwarded = data_commands | RUN_AT_NODES
         self._texts: WeakValueDictionary[_Question, SharedSteps[bytes]] = WeakValueDictionary()
         self._reports = info.PrimaryReports(start)
-        self._forecasts = info.PrimaryReports(start, info.FORECAST_REQUEST)
         self._users = ClusterUserFigures(router, start)
         self._router = router
         self.loading = LoadingWatch(router)
@@ -152,33 +150,23 @@ class Monitoring:
         self._reports.reset()
 
     async def _info(self, client: Client, links: NodeConnections, words: list[bytes]) -> Steps[Reply]:
-        names = section_names([shown(word) for word in words[1 : 1 + INFO_SECTIONS_MAX]])
-        if LOCAL in names:
+        names = choose(words[1 : 1 + INFO_SECTIONS_MAX]).names
+        is_local = LOCAL in names
+        if is_local:
             show_members_to(client)
 
         # Get fresh reports of the primaries and the siblings.
-        is_loading = "persistence" in names and LOCAL not in names and await self.loading.is_loading()
+        is_loading = "persistence" in names and not is_local and await self.loading.is_loading()
         layout = self._states.layout_of(links.identity)
-        summed = LOCAL not in names and not names.isdisjoint(info.SUMMED_SECTIONS)
-        if summed:
+        if not is_local and not names.isdisjoint(info.SUMMED_SECTIONS):
             links = self._states.for_no_database(links)
-            await self._reports.refresh(links.routes, partial(self._retries.ask, links))
-        siblings = None if LOCAL in names else self._siblings
-        if siblings is not None:
-            await siblings.refresh(names)
-
-        # These sections need requests of their own.
-        hitratio: info.Fields = []
-        if "hitratio" in names and LOCAL not in names:
-            links = self._states.for_no_database(links)
-            await self._forecasts.refresh(links.routes, partial(self._retries.ask, links))
-            hitratio = self._forecasts.forecast(links.routes)
-        users = user_fields(await self._users.total()) if "users" in names and LOCAL not in names else []
+            await self._reports.refresh(lambda: links.routes, names, partial(self._retries.ask, links))
+        if not is_local and self._siblings is not None:
+            await self._siblings.refresh(names)
+        users = user_fields(await self._users.total()) if "users" in names and not is_local else []
 
         # A crowd shares one text. It is begun after all of them have asked, so it is current for each.
-        question = _Question(
-            frozenset(names), layout, is_loading, hides_cluster(client), tuple(hitratio), tuple(users)
-        )
+        question = _Question(names, layout, is_loading, hides_cluster(client), finished(users))
         text = self._texts.get(question)
         if text is None or text.has_begun:
             text = self._texts[question] = SharedSteps(lambda: in_slices(self._info_text(question)))
@@ -186,41 +174,41 @@ class Monitoring:
 
     def _info_text(self, question: _Question) -> Steps[bytes]:
         """Joins the other members' reports with the router's own figures."""
-        names = question.names
-        siblings = None if LOCAL in names else self._siblings
-        sections = yield from collect(self._router, names)
-        if siblings is not None:
-            siblings.add_to(sections)
-        if LOCAL not in names:
+        is_local = LOCAL in question.names
+        sections = yield from collect_lines(self._router, question.names)
+        further = self._further_fields(question)
+
+        if is_local:
+            further["replication"] = {"role": "master"}
+            for name in further.keys() & sections.keys():
+                sections[name] = finished((dict(split_lines(sections[name])) | further[name]).items())
+        else:
+            if self._siblings is not None:
+                self._siblings.add_to(sections)
             yield from self._reports.apply_rules(
                 sections,
-                clients=self._states.figures if siblings is None else siblings.clients,
+                clients=self._states.figures if self._siblings is None else self._siblings.clients,
+                further=further,
                 layout=question.layout,
                 forwarded=self._forwarded,
             )
-            if "persistence" in sections:
-                yield
-                fields = (
-                    dict(sections["persistence"]) | self.dump_fields() | {"loading": int(question.is_loading)}
-                )
-                sections["persistence"] = list(fields.items())
-            if "hitratio" in sections:
-                sections["hitratio"] = list(question.hitratio)
             if "users" in sections:
-                sections["users"] = list(question.users)
-        elif "replication" in sections:
-            sections["replication"] = list((dict(sections["replication"]) | {"role": "master"}).items())
+                sections["users"] = question.users
 
-        # A drop-in shows one stand-alone server.
-        yield
-        if "server" in sections and (conf := followed_conf(self._router.config)):
-            name = "config_file" if question.hides_cluster else "grapevine_redis_conf"
-            sections["server"] = list((dict(sections["server"]) | {name: conf.path}).items())
         if "cluster" in sections and question.hides_cluster:
             sections["cluster"] = stand_alone_info(sections["cluster"])
-
-        yield
         return format_sections(sections)
+
+    def _further_fields(self, question: _Question) -> dict[str, dict[str, object]]:
+        """What a drop-in shows of the one server that it stands for, by section."""
+        further: dict[str, dict[str, object]] = {}
+        if "server" in question.names and (conf := followed_conf(self._router.config)):
+            further["server"] = {
+                "config_file" if question.hides_cluster else "grapevine_redis_conf": conf.path
+            }
+        if "persistence" in question.names and LOCAL not in question.names:
+            further["persistence"] = self.dump_fields() | {"loading": question.is_loading}
+        return further
 
     async def _report(
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]

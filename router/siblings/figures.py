@@ -6,12 +6,13 @@ later INFO waits for it until it has answered. One that has gone counts no more,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from client.topology import parse_fields
+from node.engine.requests.info_lines import finished, split_lines
 from node.engine.requests.reply import OK, Reply
 from node.engine.requests.steps import at_once
 from node.monitoring.info import collect, format_sections
@@ -21,8 +22,10 @@ from router.siblings.links import Silent
 if TYPE_CHECKING:
     from node.context import ProcessContext
     from node.engine.requests.session import Session
-    from router.proxy.info import Report, Sections
+    from router.proxy.info import Lines
     from router.siblings.links import SiblingLinks
+
+type Report = Mapping[str, str]
 
 WAIT_S: Final = 0.5
 SECTIONS: Final = frozenset({"server", "clients", "stats", "cpu", "commandstats", "errorstats"})
@@ -91,8 +94,13 @@ class SiblingFigures:
             (name, count + sum(int(each.get(name, 0)) for each in reports)) for name, count in own.items()
         ]
 
-    def add_to(self, sections: Sections) -> None:
+    def add_to(self, lines: Lines) -> None:
         """Adds the siblings' counters to this router's."""
+        sections = {name: split_lines(lines[name]) for name in lines.keys() & SECTIONS}
+        self._add_to_fields(sections)
+        lines |= {name: finished(fields) for name, fields in sections.items()}
+
+    def _add_to_fields(self, sections: dict[str, list[tuple[str, object]]]) -> None:
         reports = self._present()
         for section in sections.keys() & {"clients", "stats", "cpu"}:
             sections[section] = [(name, _added(name, own, reports)) for name, own in sections[section]]

@@ -6,7 +6,6 @@ import os
 import re
 import signal
 import socket
-import time
 from contextlib import ExitStack, closing, contextmanager, nullcontext
 from itertools import product
 
@@ -18,9 +17,7 @@ from client.topology import parse_fields
 from router.commands import has_keys
 from router.proxy import command_routing
 from router.proxy.dedicated_connections import waits
-from router.proxy.info import FRESH_S
 from router.proxy.info_rules import CLIENT_LIST, INFO, ONE_SERVER, fields_with, rule_of
-from router.proxy.info_rules import JOINS as JOINS_OF_INFO
 from router.proxy.retries import REFUSALS
 from tests.cluster.local import running_cluster
 from tests.support.oracle import NodeServer, Ours, Wire
@@ -643,6 +640,9 @@ def test_monitoring_reads_the_truth(cluster, say, connect):
     assert say.value("LASTSAVE") == min(connect(port).value("LASTSAVE") for port in cluster.ports)
 
 
+JOINS_OF_INFO = {"sum": sum, "counter": sum, "smallest": min, "largest": max, "worst": max}
+
+
 def test_each_field_of_info_follows_its_rule(cluster, say, connect):
     def read(talk):
         return parse_fields(talk("INFO everything"))
@@ -660,7 +660,7 @@ def test_each_field_of_info_follows_its_rule(cluster, say, connect):
 
     def are_met():
         """Some figures change all the time, so each must lie between a look before and one after."""
-        before, _, own, after = list(map(read, nodes)), time.sleep(FRESH_S), read(say), list(map(read, nodes))
+        before, own, after = list(map(read, nodes)), read(say), list(map(read, nodes))
         for name in list(unmet):
             looks = [[each[name] for each in look] for look in (before, after)]
             if rule_of(name) == "worst":

@@ -18,5 +18,6 @@ cdef class Lines:
     cdef int size(self, str name, int64_t size_bytes) except -1  # and the line `name_human`
     cdef int human(self, str name, int64_t size_bytes) except -1
     cdef int field(self, str name, object value) except -1
+    cdef int command(self, str name, int64_t calls, double spent_us, int64_t rejected, int64_t failed) except -1  # of `commandstats`
     cpdef add(self, object fields)
     cpdef add_section(self, str title, object fields, bint optional)

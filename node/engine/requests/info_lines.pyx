@@ -128,6 +128,18 @@ cdef class Lines:
         _append_value(&self._text, value)
         return buf_append(&self._text, b"\r\n", 2)
 
+    cdef int command(self, str name, int64_t calls, double spent_us, int64_t rejected, int64_t failed) except -1:
+        cdef Buf *text = &self._text
+        _append_text(text, "cmdstat_")
+        _append_name(text, name)
+        _append_count(text, "calls=", calls)
+        _append_count(text, ",usec=", llrintl(spent_us))
+        _append_text(text, ",usec_per_call=")
+        _append_decimal(text, spent_us / max(calls, 1), 2)
+        _append_count(text, ",rejected_calls=", rejected)
+        _append_count(text, ",failed_calls=", failed)
+        return buf_append(text, b"\r\n", 2)
+
     cpdef add(self, object fields):
         """Adds finished lines, or a line for each pair of name and value. A bool is 1 or 0, other values are as in an f-string."""
         if type(fields) is bytes:
@@ -206,23 +218,12 @@ def total_ticks(tuple commands not None):
 def commandstats_lines(list commands not None, double ticks_per_us):
     """The section `commandstats`."""
     cdef Lines lines = Lines()
-    cdef Buf *text = &lines._text
     cdef Command command
     cdef double spent_us
     for command in commands:
-        if not (command.calls or command.rejected or command.failed):
-            continue
-        spent_us = command.ticks / ticks_per_us if ticks_per_us else 0
-
-        _append_text(text, "cmdstat_")
-        _append_name(text, command.name)
-        _append_count(text, "calls=", command.calls)
-        _append_count(text, ",usec=", llrintl(spent_us))
-        _append_text(text, ",usec_per_call=")
-        _append_decimal(text, spent_us / max(command.calls, 1), 2)
-        _append_count(text, ",rejected_calls=", command.rejected)
-        _append_count(text, ",failed_calls=", command.failed)
-        buf_append(text, b"\r\n", 2)
+        if command.calls or command.rejected or command.failed:
+            spent_us = command.ticks / ticks_per_us if ticks_per_us else 0
+            lines.command(command.name, command.calls, spent_us, command.rejected, command.failed)
     return lines.text()
 
 

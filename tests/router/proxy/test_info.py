@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 import trio
+import trio.testing
 
-from client.topology import Address
+from client.topology import Address, parse_fields
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.requests.steps import at_once
-from node.monitoring.info import collect, section_names
-from router.proxy.info import FRESH_S, WAIT_S, PrimaryReports
+from node.monitoring.info import collect_lines, section_names
+from router.proxy.info import WAIT_S, PrimaryReports
 from router.proxy.slot_owners import SlotOwners
 from tests.support.oracle import Ours
 
@@ -34,19 +35,21 @@ class Shards:
         for line in lines:
             assert not self.nodes[slot].call(*line.encode().split()).startswith(b"-")
 
-    async def info(self, after_s=FRESH_S * 2):
-        await trio.sleep(after_s)
+    async def info(self, *wanted):
+        await trio.testing.wait_all_tasks_blocked()
+        names = frozenset(section_names(wanted or ["all"]))
         owners = tuple(Address("127.0.0.1", port) for port in self.ports)
         began_s = trio.current_time()
-        await self.reports.refresh(SlotOwners(owners, slots=(0, 1)), self.ask)
+        await self.reports.refresh(lambda: SlotOwners(owners, slots=(0, 1)), names, self.ask)
         self.waited_s = trio.current_time() - began_s
-        sections = at_once(collect(self.router, section_names(["all"])))
+
+        sections = at_once(collect_lines(self.router, names))
+        layout = DatabaseLayout(16, frozenset({0, 1}))
         at_once(
-            self.reports.apply_rules(
-                sections, clients=tuple, layout=DatabaseLayout(16, frozenset({0, 1})), forwarded={"get"}
-            )
+            self.reports.apply_rules(sections, clients=tuple, further={}, layout=layout, forwarded={"get"})
         )
-        return {name: value for fields in sections.values() for name, value in fields}
+        fields = parse_fields(b"".join(sections.values()))
+        return {name: int(value) if value.isdecimal() else value for name, value in fields.items()}
 
 
 @pytest.fixture
@@ -70,11 +73,31 @@ async def test_the_primaries_are_added_up(shards, autojump_clock):
     assert (await shards.info())["maxmemory"] == 0
 
 
-async def test_only_info_asks_the_primaries_and_not_too_often(shards, autojump_clock):
-    await shards.info()
-    await shards.info(after_s=0)
+async def test_only_info_asks_the_primaries_and_sees_each_change(shards, autojump_clock):
+    for count in (4, 5, 6):
+        assert (await shards.info("keyspace"))["db0"].startswith(f"keys={count},")
+        shards.run(0, f"SET {count} 1")
     await trio.sleep(3_600)
-    assert shards.asked == 2
+    assert shards.asked == 3 * 2
+
+
+async def test_a_crowd_shares_the_next_round(shards, autojump_clock, nursery):
+    """The first primary has answered the round under way before the write, so that round is of no use."""
+    shards.awake = trio.Event()
+    nursery.start_soon(shards.info, "keyspace")
+    await trio.sleep(WAIT_S / 2)
+    shards.run(0, "SET c 1", "GET c")
+    found = {}
+
+    async def look(section):
+        found.update(await shards.info(section))
+
+    async with trio.open_nursery() as crowd:
+        for section in ("keyspace", "stats") * 10:
+            crowd.start_soon(look, section)
+        await trio.sleep(WAIT_S / 4)
+        shards.awake.set()
+    assert (found["db0"][:6], found["keyspace_hits"], shards.asked) == ("keys=5", 3, 2 * 2)
 
 
 async def test_a_silent_primary_delays_one_reply_and_counts_with_its_last_report(shards, autojump_clock):
