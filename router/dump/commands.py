@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import trio
 
@@ -13,17 +12,19 @@ from client.errors import Failed
 from node.commands.arguments import SYNTAX_ERROR
 from node.config.siblings import Siblings
 from node.context import ProcessContext
+from node.engine.proxy.forwarding import Client
+from node.engine.proxy.reply_values import with_values
 from node.engine.requests.reply import CommandError
-from node.monitoring.slices import run_in_slices
 from node.persistence.file_keys import watch_file_keys
 from node.persistence.manager import FLUSHALL_MS, IN_PROGRESS
 from node.persistence.sealed_files import SealedFiles
 from router.dump.kept_copies import describe_kept
 from router.dump.saver import Saver
-from router.proxy.server_config import with_values
 
 if TYPE_CHECKING:
     from router.proxy.request import AskPrimaries, FirstReply, Request
+
+_PATH_NAMES: Final = frozenset({b"dir", b"dbfilename"})
 
 
 class DumpCommands:
@@ -57,7 +58,9 @@ class DumpCommands:
             return await self._forward(request, first)
         if request.name == "flushall":
             return await self._flush(request, first)
-        if request.name not in ("save", "bgsave", "lastsave", "config|get"):
+        if request.name == "config|get":
+            return self.with_path(await self._forward(request, first))
+        if request.name not in ("save", "bgsave", "lastsave"):
             return await self._forward(request, first)
 
         try:
@@ -65,13 +68,30 @@ class DumpCommands:
                 return await self._forward(request, first)
             if request.name == "lastsave":
                 return b":%d\r\n" % record.saved_s
-            if request.name == "config|get":
-                return await _with_path(
-                    await self._forward(request, first), record.path(self.saver.directory)
-                )
             return await self._save(request, first)
         except (Failed, OSError) as error:
             raise CommandError(f"ERR {error}") from None
+
+    def with_path(self, reply: bytes) -> bytes:
+        """An encoded reply to CONFIG GET, with the dump's `dir` and `dbfilename`. Raises CommandError."""
+        try:
+            return with_values(reply, _PATH_NAMES, self._path_values)
+        except (Failed, OSError) as error:
+            raise CommandError(f"ERR {error}") from None
+
+    def _path_values(self) -> dict[str, str]:
+        if (record := self.saver.record()) is None:
+            return {}
+        path = record.path(self.saver.directory)
+        return {"dir": str(path.parent), "dbfilename": path.name}
+
+    def gather_last_save(self, client: Client, _words: list[bytes]) -> bool:
+        """The gatherer for LASTSAVE, which asks nobody."""
+        try:
+            record = self.saver.record()
+        except Failed, OSError:  # `reply` meets it again
+            return False
+        return record is not None and client.gather((), lambda _: b":%d\r\n" % record.saved_s)
 
     async def _save(self, request: Request, first: FirstReply | None) -> bytes:
         options = [word.lower() for word in request.words[1:]]
@@ -148,8 +168,3 @@ class DumpCommands:
             yield "grapevine_dump_failure", record.trouble
         if record.abandoned_path:
             yield "grapevine_abandoned_dump", record.abandoned_path
-
-
-async def _with_path(reply: bytes, path: Path) -> bytes:
-    """An encoded reply to CONFIG GET, in either protocol, with the dump's `dir` and `dbfilename`."""
-    return await run_in_slices(with_values(reply, {"dir": str(path.parent), "dbfilename": path.name}))

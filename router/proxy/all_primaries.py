@@ -147,7 +147,7 @@ class AllPrimaries:
                 return reply
             case "config|get" if hides_cluster(client):
                 reply = await self._ask_everybody(links, words, first)
-                return await stand_alone_config(reply, process_of(client).config)
+                return stand_alone_config(reply, process_of(client).config)
             case "config|rewrite" if hides_cluster(client) and followed_conf(process_of(client).config):
                 return await rewrite_conf(process_of(client).config)
             case "config|set":

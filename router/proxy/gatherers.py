@@ -13,8 +13,10 @@ from typing import Final
 from node.command_table import CommandSpec
 from node.commands import commands_by_name
 from node.engine.proxy.forwarding import Client
+from router.dump.commands import DumpCommands
 from router.proxy import all_keys, fan_out, slot_commands
 from router.proxy.scripts import Scripts
+from router.proxy.server_config import gather_config
 
 type Gatherer = Callable[[Client, list[bytes]], bool]
 
@@ -24,16 +26,17 @@ JOINS_OF_READS: Final = frozenset(
 )
 
 
-def gatherers(scripts: Scripts, *, has_dump: bool) -> dict[str, Gatherer]:
-    """By the name of each command that has one. `has_dump`: the router answers for a drop-in's dump."""
+def gatherers(scripts: Scripts, dump: DumpCommands | None) -> dict[str, Gatherer]:
+    """By the name of each command that has one. `dump`: None unless the router answers for a drop-in's."""
     table = {name: found for name, spec in commands_by_name().items() if (found := _by_row(spec))}
     table |= {
+        "config|get": partial(gather_config, bytes if dump is None else dump.with_path),
         "scan": slot_commands.gather_scan,
         "script|exists": partial(_find_scripts, scripts),
         "script|load": partial(_load_script, scripts),
     }
-    if has_dump:
-        del table["lastsave"]
+    if dump is not None:
+        table["lastsave"] = dump.gather_last_save
     return table
 
 

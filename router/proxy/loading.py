@@ -112,9 +112,9 @@ class LoadingWatch:
 
     async def is_loading(self) -> bool:
         """Asks the nodes again before it says yes: the client may know that they are ready."""
-        if self._seems_loading():
+        if self.seems_loading():
             await self._ask_again()
-        return self._seems_loading()
+        return self.seems_loading()
 
     async def ping_error(self) -> str:
         """The error for PING, or ''. Like `is_loading`, it asks again first."""
@@ -150,7 +150,7 @@ class LoadingWatch:
         return ""
 
     def _last_error(self) -> str:
-        return LOADING if self._seems_loading() else self._disk_error
+        return LOADING if self.seems_loading() else self._disk_error
 
     def _has_questions(self) -> bool:
         return bool(self._doubted() or self._disk_error or self._with_bad_disks())
@@ -160,7 +160,8 @@ class LoadingWatch:
             return []
         return [each for each in self._primaries.values() if each.last_choice and _is_running(each)]
 
-    def _seems_loading(self) -> bool:
+    def seems_loading(self) -> bool:
+        """As `is_loading`, by the last answers."""
         if self._announcers:
             return True
         if not self._primaries:  # scripts wait for an ordinary router's PONG, and then assign the slots

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
@@ -11,20 +11,25 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from client.resp import ErrorReply, ReplyParser, encode_bulk, encode_command
+from client.resp import encode_bulk, encode_command
+from client.topology import Address
 from client.user_figures import user_fields
 from node.commands import commands_by_name
 from node.context import ProcessContext
 from node.engine.data.database_layout import DatabaseLayout
+from node.engine.proxy.backends import SILENT
 from node.engine.proxy.forwarding import Client
+from node.engine.proxy.gathering import Patience
+from node.engine.proxy.reply_values import read_values
 from node.engine.requests.info_lines import finished, split_lines
 from node.engine.requests.reply import CONNECTING_MARK, POLL_NAME, CommandError, Reply, Verbatim
-from node.engine.requests.steps import SharedSteps, Steps, in_slices
+from node.engine.requests.steps import SharedSteps, Steps, at_once, in_slices
 from node.monitoring.info import LOCAL, choose, collect_lines, format_sections
 from node.network.endpoints import info_for
 from router.proxy import info, reports
 from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
+from router.proxy.gatherers import Gatherer
 from router.proxy.hidden_cluster import hides_cluster, stand_alone_info
 from router.proxy.loading import LoadingWatch
 from router.proxy.node_connections import (
@@ -34,15 +39,21 @@ from router.proxy.request import Request, run_here
 from router.proxy.retries import Broken, Retries, gather
 from router.proxy.server_config import followed_conf
 from router.proxy.slot_map import show_members_to
+from router.proxy.slot_owners import SlotOwners
 from router.proxy.user_figures import ClusterUserFigures
 from router.siblings.figures import SiblingFigures
 from router.siblings.links import SiblingLinks
 from router.siblings.logs import SiblingLogs
 
 INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a section
-PARSED_BYTES: Final = 256  # in one step
+# A join without a task holds all clients, and each is computed for one client alone.
+GATHERED_REPLIES_MAX: Final = 32
+GATHERED_BYTES_MAX: Final = 8_192
+SHORT_REPORTS: Final = frozenset(
+    {"total", "latest", "history", "newest_calls", "newest_entries", "denials", "memory_stats"}
+)
 RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
-OUTAGES: Final = (b"-CLUSTERDOWN ", b"-BUSY ", b"-ERR the node ")  # the last: it is silent, or has failed
+OUTAGES: Final = (b"-CLUSTERDOWN ", b"-BUSY ", b"-ERR the node ", SILENT)  # the third: silent, or failed
 
 
 def _is_outage(reply: bytes) -> bool:
@@ -70,16 +81,6 @@ def _ready(reply: Reply) -> Steps[Reply]:
     return reply
 
 
-def _parsed(encoded: bytes) -> Steps[object]:
-    parser = ReplyParser()
-    replies = []
-    for at in range(0, len(encoded), PARSED_BYTES):
-        yield
-        replies += parser.feed(encoded[at : at + PARSED_BYTES])
-    [reply] = replies
-    return reply
-
-
 class Monitoring:
     """
     Args:
@@ -104,6 +105,8 @@ class Monitoring:
         self._forwarded = data_commands | RUN_AT_NODES
         self._texts: WeakValueDictionary[_Question, SharedSteps[bytes]] = WeakValueDictionary()
         self._reports = info.PrimaryReports(start)
+        self._info_patience = Patience(round(1000 * info.WAIT_S))
+        self._report_patience = Patience(round(1000 * reports.WAIT_S))
         self._users = ClusterUserFigures(router, start)
         self._router = router
         self.loading = LoadingWatch(router)
@@ -214,13 +217,12 @@ class Monitoring:
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]
     ) -> Steps[Reply]:
         """A command with a `report`. The router runs it first, and so checks its arguments."""
-        join = commands_by_name()[name].report
-        assert join is not None, name
-        own: Reply = None
+        own = b""
         try:
-            own = run_here(client, words)
+            reply = run_here(client, words)
             if client.name == POLL_NAME:  # the console asks each member
-                return _ready(own)
+                return _ready(reply)
+            own = client.encoded(reply)
         except CommandError as error:
             if not error.failure.text.startswith(reports.NO_SAMPLES.encode()):
                 raise
@@ -229,7 +231,7 @@ class Monitoring:
         links = self._states.links_for(plain)
         request = encode_command(*words)
         routes = links.routes
-        changes = name.endswith(("|reset", "|purge")) or words[-1].lower() == b"reset"
+        changes = _changes(name, words)
 
         async def ask(slot: int) -> bytes:
             with trio.move_on_after(math.inf if changes else reports.WAIT_S):
@@ -243,22 +245,121 @@ class Monitoring:
         replies = await gather([partial(ask, slot) for slot in routes.slots])
         logs = self._sibling_logs
         of_siblings = {} if logs is None else await logs.reports(name, words, changes=changes)
+        of_primaries = dict(zip(routes.owners, replies, strict=True))
+        return in_slices(_joined_report(client, name, words, own, of_siblings, of_primaries))
 
-        def steps() -> Steps[Reply]:
-            found: dict[str, object] = {} if own is None else {"router": (yield from reports.as_resp2(own))}
-            found |= of_siblings
-            for address, encoded in zip(routes.owners, replies, strict=True):
-                if _is_outage(encoded) and not changes:  # monitoring must work in an outage
-                    if join == "texts":
-                        found[f"primary {address}"] = b"It does not answer.\n"
-                    continue
-                reply = yield from _parsed(encoded)
-                if not isinstance(reply, ErrorReply):
-                    found[f"primary {address}"] = reply
-                elif not reply.text.startswith((reports.NO_SAMPLES, reports.DISABLED)):
-                    raise CommandError(encoded[1:-2])
-            return (
-                (yield from reports.join_in_steps(join, found, words)) if found else run_here(client, words)
-            )
+    # --- first attempts without a task (gatherers.py) -------------------------------------------------
 
-        return in_slices(steps())
+    def gatherers(self) -> dict[str, Gatherer]:
+        """For the reports that are short, and that the primaries alone can complete."""
+        if self._siblings is not None:
+            return {}
+        names = [name for name, spec in commands_by_name().items() if spec.report in SHORT_REPORTS]
+        return {"info": self._gather_info} | {name: partial(self._gather_report, name) for name in names}
+
+    def tick(self, now_ms: int) -> None:
+        """Answers the clients that have waited long enough for a primary."""
+        self._info_patience.tick(now_ms)
+        self._report_patience.tick(now_ms)
+
+    def _gather_info(self, client: Client, words: list[bytes]) -> bool:
+        choice = choose(words[1 : 1 + INFO_SECTIONS_MAX])
+        names = choice.names
+        if choice.rows is None or LOCAL in names or ("persistence" in names and self.loading.seems_loading()):
+            return False
+
+        links: NodeConnections = client.pool.links
+        question = _Question(names, self._states.layout_of(links.identity), False, hides_cluster(client), b"")
+        if names.isdisjoint(info.SUMMED_SECTIONS):
+            return client.gather((), partial(self._join_info, client, question, (), names))
+
+        # A crowd shares the rounds of `refresh`, which also finds out whether a silent primary is back.
+        routes = links.routes
+        if self._reports.silent or not _may_gather(routes, self._info_patience):
+            return False
+
+        self._reports.follow(routes)
+        asked = self._reports.needed_for(names)
+        join = partial(self._join_info, client, question, routes.owners, asked)
+        return client.gather(routes.slots, join, info.request_for(asked)[0], 1, self._info_patience)
+
+    def _join_info(
+        self,
+        client: Client,
+        question: _Question,
+        primaries: Sequence[Address],
+        asked: frozenset[str],
+        replies: list[bytes],
+    ) -> bytes:
+        for address, reply in zip(primaries, replies, strict=True):
+            self._reports.take(address, asked, reply)
+        return client.encoded(Verbatim(b"txt", info_for(client, at_once(self._info_text(question)))))
+
+    def _gather_report(self, name: str, client: Client, words: list[bytes]) -> bool:
+        routes: SlotOwners = client.pool.links.routes
+        if (
+            client.name == POLL_NAME
+            or _changes(name, words)
+            or not _may_gather(routes, self._report_patience)
+        ):
+            return False
+        try:
+            own = client.encoded(run_here(client, words))
+        except CommandError:  # `_report` gets it again, and replies with it
+            return False
+
+        join = partial(_join_report, client, name, words, own, routes.owners)
+        return client.gather(routes.slots, join, None, 1, self._report_patience)
+
+
+def _changes(name: str, words: list[bytes]) -> bool:
+    return name.endswith(("|reset", "|purge")) or words[-1].lower() == b"reset"
+
+
+def _may_gather(routes: SlotOwners, patience: Patience) -> bool:
+    return bool(routes.slots) and (len(patience) + 1) * len(routes.slots) <= GATHERED_REPLIES_MAX
+
+
+def _join_report(
+    client: Client,
+    name: str,
+    words: list[bytes],
+    own: bytes,
+    primaries: Sequence[Address],
+    replies: list[bytes],
+) -> bytes | None:
+    """None for what needs steps, or the counting of an error."""
+    if len(own) + sum(map(len, replies)) > GATHERED_BYTES_MAX:
+        return None
+    try:
+        steps = _joined_report(client, name, words, own, {}, dict(zip(primaries, replies, strict=True)))
+        return client.encoded(at_once(steps))
+    except CommandError:
+        return None
+
+
+def _joined_report(
+    client: Client,
+    name: str,
+    words: list[bytes],
+    own: bytes,
+    of_siblings: Mapping[str, object],
+    of_primaries: Mapping[Address, bytes],
+) -> Steps[Reply]:
+    """Joins the encoded replies of the router, if it has one, and of the primaries. Raises CommandError."""
+    join = commands_by_name()[name].report
+    assert join is not None, name
+    found: dict[str, object] = {"router": (yield from read_values(own))} if own else {}
+    found |= of_siblings
+
+    for address, encoded in of_primaries.items():
+        if encoded != SILENT and not encoded.startswith(b"-"):
+            yield
+            found[f"primary {address}"] = yield from read_values(encoded)
+        elif _is_outage(encoded) and not _changes(name, words):  # monitoring must work in an outage
+            if join == "texts":
+                found[f"primary {address}"] = b"It does not answer.\n"
+        elif not encoded[1:].decode("latin-1").startswith((reports.NO_SAMPLES, reports.DISABLED)):
+            raise CommandError(encoded[1:-2])
+
+    return (yield from reports.join_in_steps(join, found, words)) if found else run_here(client, words)

@@ -305,7 +305,7 @@ class Proxy:
             "watch": self._transactions.watch,
             "written_shards": self._confirmations.count_copies,
         }
-        self._gatherers = gatherers(self._scripts, has_dump=self._dump is not None)
+        self._gatherers = gatherers(self._scripts, self._dump) | self._monitoring.gatherers()
         self._watch_hot_keys(shares_ports=siblings is not None)
 
     def _watch_hot_keys(self, *, shares_ports: bool) -> None:
@@ -488,6 +488,7 @@ class Proxy:
         self.states.review_logins(tokens=reviews)
         self._pump.review_departures()
         self.states.tick(now_ms)
+        self._monitoring.tick(now_ms)
 
         awake = self.states.awake_links()
         self._busy.tick(awake, timeout_ms)

@@ -31,23 +31,6 @@ def join_in_steps(join: ReportJoin, reports: Reports, words: Sequence[bytes]) ->
     return reply
 
 
-def as_resp2(reply: Reply) -> Steps[object]:
-    """A handler's reply, as client.resp would parse it."""
-    match reply:
-        case Verbatim():
-            return reply.data
-        case dict() | list():
-            yield
-            items = list(chain.from_iterable(reply.items()) if isinstance(reply, dict) else reply)
-            converted: list[object] = [*items]
-            for at, item in enumerate(items):
-                converted[at] = yield from as_resp2(item)
-            return converted
-        case float():
-            return repr(reply).encode()
-    return reply
-
-
 def _pairs(row: Sequence[Any]) -> dict[Any, Any]:
     return dict(zip(row[::2], row[1::2], strict=True))
 

@@ -3,28 +3,30 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from itertools import compress, count
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
-from client.resp import as_bytes
 from node.config.service_parameters import UNIX_SOCKETS
 from node.config.siblings import Siblings
+from node.context import process_of
+from node.engine.proxy.reply_values import with_values
 from node.engine.requests.reply import CommandError
-from node.engine.requests.steps import Steps
 from node.lifecycle.launcher_link import LauncherLink
-from node.monitoring.slices import run_in_slices
 from node.network.member_requests import member_login
 from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record
+from router.proxy.hidden_cluster import hides_cluster
 
 if TYPE_CHECKING:
     from node.config.config import Config
+    from node.engine.proxy.forwarding import Client
 
 log = logging.getLogger("grapevine.router")
 
 _OF_THE_ROUTER: Final = ("port", "tls-port", "bind", *UNIX_SOCKETS)
+_STAND_ALONE_NAMES: Final = frozenset(map(str.encode, (*_OF_THE_ROUTER, *OF_THE_LAUNCHER, "cluster-enabled")))
 
 
 def followed_conf(config: Config) -> ConfRecord | None:
@@ -35,39 +37,32 @@ def followed_conf(config: Config) -> ConfRecord | None:
     return None
 
 
-async def stand_alone_config(reply: bytes, config: Config) -> bytes:
+def stand_alone_config(reply: bytes, config: Config) -> bytes:
     """A primary's encoded reply to CONFIG GET, with the values of the server that the client has dialled."""
+    return with_values(reply, _STAND_ALONE_NAMES, partial(_stand_alone_values, config))
+
+
+def _stand_alone_values(config: Config) -> dict[str, str]:
     values = {name: config.show(name) or "" for name in _OF_THE_ROUTER}
     if (record := followed_conf(config)) is not None:
         values |= {name: record.own[name] for name in OF_THE_LAUNCHER}
-    return await run_in_slices(with_values(reply, values | {"cluster-enabled": "no"}))
+    return values | {"cluster-enabled": "no"}
 
 
-def with_values(reply: bytes, values: Mapping[str, str]) -> Steps[bytes]:
-    """An encoded reply to CONFIG GET, in either protocol, with other values for these parameters."""
-    if not reply.startswith((b"*", b"%")):
-        return reply
+def gather_config(with_dump: Callable[[bytes], bytes], client: Client, _words: list[bytes]) -> bool:
+    """The gatherer for CONFIG GET. `with_dump` gives a reply the path of a drop-in's dump."""
 
-    yield
-    # After the head, each parameter has four lines, once the values with line ends are whole again.
-    lines = reply.split(b"\r\n")
-    line_count = int(lines[0][1:]) * (4 if reply.startswith(b"%") else 2) + 2
-    at = 4
-    while len(lines) > line_count:
-        end = at + 1
-        missing_bytes = int(lines[at - 1][1:]) - len(lines[at])
-        while missing_bytes > 0:
-            missing_bytes -= len(lines[end]) + 2
-            end += 1
-        lines[at:end] = [b"\r\n".join(lines[at:end])]
-        at += 4
+    def join(replies: list[bytes]) -> bytes | None:
+        [reply] = replies
+        if hides_cluster(client):
+            reply = stand_alone_config(reply, process_of(client).config)
+        try:
+            return with_dump(reply)
+        except CommandError:  # the second attempt replies with it
+            return None
 
-    yield
-    own = {name.encode(): as_bytes(value) for name, value in values.items()}
-    for at in compress(count(4, 4), map(own.__contains__, map(bytes.lower, lines[2::4]))):
-        value = own[lines[at - 2].lower()]
-        lines[at - 1 : at + 1] = b"$%d" % len(value), value
-    return b"\r\n".join(lines)
+    slots = client.pool.links.routes.slots[:1]
+    return bool(slots) and client.gather(slots, join)
 
 
 async def rewrite_conf(config: Config) -> bytes:

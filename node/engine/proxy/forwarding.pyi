@@ -1,6 +1,7 @@
 from collections.abc import Callable, Sequence
 from typing import TypeGuard
 
+from node.engine.proxy.gathering import Patience
 from node.engine.proxy.pipeline import Pipeline
 
 class Client(Pipeline):
@@ -23,6 +24,7 @@ class Client(Pipeline):
         join: Callable[[list[bytes]], bytes | None],
         request: bytes | Sequence[bytes] | None = None,
         reply_count: int = 1,
+        patience: Patience | None = None,
     ) -> bool: ...
     def finish(self, reply: bytes) -> None: ...
 

@@ -445,7 +445,7 @@ cdef class Client(Pipeline):
         parser_restart(parser)
         return TAKEN
 
-    def gather(self, slots, join, request=None, int reply_count=1):
+    def gather(self, slots, join, request=None, int reply_count=1, patience=None):
         """For a gatherer: asks the owner of each slot. Returns False if one of them has no connection with room, and none was asked.
 
         Args:
@@ -453,8 +453,9 @@ cdef class Client(Pipeline):
                 anew.
             request: what the nodes get, or a sequence with that for each slot. None: the client's command.
             reply_count: how many replies each request has.
+            patience: a Patience, for a question that goes on without the nodes that are late.
         """
-        return gather(self, slots, join, request, reply_count)
+        return gather(self, slots, join, request, reply_count, patience)
 
     @property
     def has_request_under_way(self):

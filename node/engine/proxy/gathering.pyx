@@ -6,7 +6,7 @@ when the earlier writes are answered, and the later ones wait for it. Reads go o
 """
 
 cimport cython
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from node.engine.memory.span cimport Span, span_of
 from node.engine.proxy.backends cimport Backend
@@ -36,7 +36,7 @@ cdef int try_gatherer(Pipeline client, Command command) except -1:
     return TAKEN if gatherer(client, client.arguments()) else ALONE
 
 
-cdef bint gather(Pipeline client, object slots, object join, object requests, int reply_count) except -1:
+cdef bint gather(Pipeline client, object slots, object join, object requests, int reply_count, object patience) except -1:
     """See Client.gather."""
     cdef Backend backend
     cdef list backends = [client.pool.find(slot, False, client) for slot in slots]
@@ -55,6 +55,9 @@ cdef bint gather(Pipeline client, object slots, object join, object requests, in
 
     if not backends:
         gathering.conclude()
+    elif patience is not None:
+        gathering.patience = patience
+        gathering.patience.began_ms[gathering] = client.engine.monotonic_ms
     return True
 
 
@@ -74,6 +77,30 @@ cdef Span _take_place(Pipeline client) except *:
 
 
 @cython.final
+cdef class Patience:
+    """Limits the wait of some questions. Their join gets SILENT in place of each reply that has not come in time."""
+
+    cdef int64_t limit_ms
+    cdef dict began_ms  # by Gathering, the oldest first
+
+    def __cinit__(self, int64_t limit_ms):
+        self.limit_ms = limit_ms
+        self.began_ms = {}
+
+    def __len__(self):
+        """The number of questions that wait."""
+        return len(self.began_ms)
+
+    def tick(self, int64_t now_ms):
+        """Joins what the overdue questions have got."""
+        cdef Gathering gathering
+        for gathering in [each for each, began_ms in self.began_ms.items() if now_ms - began_ms >= self.limit_ms]:
+            gathering.replies = [SILENT if reply is None else reply for reply in gathering.replies]
+            gathering.missing = 0
+            gathering.conclude()
+
+
+@cython.final
 cdef class Gathering:
     """The replies to one question."""
 
@@ -84,6 +111,7 @@ cdef class Gathering:
     cdef Py_ssize_t missing
     cdef bytes failure  # a refusal, or one of BROKEN; None: there was none
     cdef int failed_slot
+    cdef Patience patience  # None: it waits as any request does
 
     def __cinit__(self, Pipeline client not None, uint64_t number, join, Py_ssize_t count):
         self.client = client
@@ -93,11 +121,16 @@ cdef class Gathering:
         self.missing = count
 
     cdef int add(self, int slot, Py_ssize_t index, bytes reply) except -1:
+        if self.missing == 0:  # its patience has ended
+            return 0
+
         self.replies[index] = reply
         self.missing -= 1
 
         # A loss outranks other failures, because the question itself may have caused it.
         has_failed = reply in BROKEN or is_refusal_reply(_span(reply))
+        if reply == SILENT and self.patience is not None:
+            has_failed = False
         if has_failed and (self.failure is None or reply == UNKNOWN or reply == SILENT):
             self.failure = reply
             self.failed_slot = slot
@@ -106,6 +139,8 @@ cdef class Gathering:
 
     cdef int conclude(self) except -1:
         cdef Pipeline client = self.client
+        if self.patience is not None:
+            del self.patience.began_ms[self]
         if self.number < client.first:  # the client is being closed, and has got an error for it
             return 0
 
