@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from gossip.state import replace_file
-from node.config.json_record import read_json_record, write_json_record
+from node.config.json_record import file_in, read_json_record, write_json_record
 
 RECORD_FILE: Final = "redis-conf.json"
 FORMAT: Final = 1
@@ -48,7 +48,7 @@ class ConfRecord:
 
 def read_conf_record(directory: Path) -> ConfRecord | None:
     """None if the cluster in `directory` follows no file. Raises Failed if the record cannot be read."""
-    return read_json_record(directory / RECORD_FILE, ConfRecord, FORMAT, "start again with --config")
+    return read_json_record(file_in(directory, RECORD_FILE), ConfRecord, FORMAT, "start again with --config")
 
 
 def write_conf_record(directory: Path, record: ConfRecord | None) -> None:

@@ -304,13 +304,16 @@ class Endpoints:
 
     def info_fields(self) -> Iterable[tuple[str, object]]:
         """For the section `cluster` of INFO."""
-        for name in ("router-primary-port", "router-reader-port", "sentinel-port"):
-            yield f"grapevine_{name.removeprefix('router-').replace('-', '_')}", self._config.integer(name)
-        load = self.carrier.load.copy()
-        yield "grapevine_clients_to_primary", sum(count for led, count in load.items() if not led.reads)
-        yield "grapevine_clients_to_replicas", sum(count for led, count in load.items() if led.reads)
-        yield "grapevine_clients_without_primary", len(self._held)
-        yield "grapevine_tunnel_channels", self._tunnels.channel_count
+        to_replicas = sum(count for led, count in self.carrier.load.items() if led.reads)
+        return (
+            ("grapevine_primary_port", self._config.integer("router-primary-port")),
+            ("grapevine_reader_port", self._config.integer("router-reader-port")),
+            ("grapevine_sentinel_port", self._config.integer("sentinel-port")),
+            ("grapevine_clients_to_primary", self.carrier.load.total() - to_replicas),
+            ("grapevine_clients_to_replicas", to_replicas),
+            ("grapevine_clients_without_primary", len(self._held)),
+            ("grapevine_tunnel_channels", self._tunnels.channel_count),
+        )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Relays clients until cancelled. Reports `started` when the ports are open.

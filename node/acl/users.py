@@ -84,8 +84,8 @@ class Users:
         self._users: dict[str, User] = {DEFAULT: engine.default_user}
         self._unconfirmed = False
         self._awaiting_reply: dict[Session, str] = {}  # why each must be closed after it; see `changed_by`
-        self._checked_login: tuple[Login, Account | None, bool] | None = None
-        self._login_problem = ""
+        self._checked_login: tuple[Login, Account | None] | None = None
+        self._login_problems: dict[tuple[str, ...], str] = {}  # of that login, by the commands that it needs
         self._rate_limits: dict[str, int] = {}
         self.on_certified: Callable[[Session], None] = lambda _session: None
         self.watchers: list[Callable[[], None]] = []  # called after each change that affects logins
@@ -208,15 +208,21 @@ class Users:
 
     def member_login_problem(self, *, replicates: bool) -> str:
         """Why `member_login` would fail at a member with these users; '' if it would work."""
+        return self._problem_with_commands(FOR_REPLICATION if replicates else ())
+
+    def _problem_with_commands(self, commands: tuple[str, ...]) -> str:
         login = self.member_login
         if self._is_named_by_certificate(login):
             return ""
-        account = self._account_of(login)
+
         # Each INFO asks. A change replaces the login or the account, so the answer holds while both stay.
-        if (question := (login, account, replicates)) != self._checked_login:
-            self._login_problem = login_problem(login, account, FOR_REPLICATION if replicates else ())
-            self._checked_login = question
-        return self._login_problem
+        account = self._account_of(login)
+        if (login, account) != self._checked_login:
+            self._checked_login = login, account
+            self._login_problems = {}
+        if commands not in self._login_problems:
+            self._login_problems[commands] = login_problem(login, account, commands)
+        return self._login_problems[commands]
 
     def login_problem_with(self, name: str, changed: Account | None) -> str:
         """Why `member_login` would fail after this change of a user; '' if not, or if it is another's."""
@@ -228,10 +234,7 @@ class Users:
 
     def member_may_run(self, commands: tuple[str, ...]) -> bool:
         """Whether `member_login` gets these commands through at a member with these users."""
-        login = self.member_login
-        return self._is_named_by_certificate(login) or not login_problem(
-            login, self._account_of(login), commands
-        )
+        return not self._problem_with_commands(commands)
 
     def _is_named_by_certificate(self, login: Login) -> bool:
         return not login.password and self._config.text("tls-auth-clients-user") != "off"

@@ -3,13 +3,35 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Callable
 from dataclasses import asdict
+from functools import lru_cache
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from client.errors import Failed
 from node.config.config_file import replace_file
+
+_PIECE_BYTES: Final = 16_384
+
+
+def read_small_file(path: Path | str) -> bytes:
+    """`Path.read_bytes` at a third of its cost, for the files that each INFO reads. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        pieces = []
+        while piece := os.read(descriptor, _PIECE_BYTES):
+            pieces.append(piece)
+        return b"".join(pieces)
+    finally:
+        os.close(descriptor)
+
+
+@lru_cache(maxsize=8)
+def file_in(directory: Path, name: str) -> Path:
+    """`directory / name`. A Path that is kept has its text ready, which takes longer than opening it."""
+    return directory / name
 
 
 def read_json_record[Record](
@@ -17,7 +39,7 @@ def read_json_record[Record](
 ) -> Record | None:
     """None if there is no such file. Raises Failed if it cannot be read, or has another format."""
     try:
-        fields = json.loads(path.read_bytes())
+        fields = json.loads(read_small_file(path))
         if fields.pop("format") != number:
             raise ValueError("another version of Grapevine wrote it")
         return make(**fields)

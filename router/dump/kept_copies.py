@@ -47,8 +47,18 @@ def kept_copies(directory: Path, dumps: Iterable[Path] = ()) -> list[list[Path]]
 
 def describe_kept(directory: Path, dumps: tuple[Path, ...]) -> str:
     """The `kept_copies` with their sizes; '' if there are none."""
-    folders = filter(os.path.exists, (directory, *(each.parent for each in dumps)))
-    return _describe_kept(directory, dumps, tuple(each.stat().st_mtime_ns for each in folders))
+    changed_ns = []
+    for folder in _folders(directory, dumps):
+        try:
+            changed_ns.append(os.stat(folder).st_mtime_ns)
+        except OSError:  # `kept_copies` passes over it too
+            changed_ns.append(0)
+    return _describe_kept(directory, dumps, tuple(changed_ns))
+
+
+@lru_cache(maxsize=1)
+def _folders(directory: Path, dumps: tuple[Path, ...]) -> tuple[str, ...]:
+    return str(directory), *(str(each.parent) for each in dumps)
 
 
 @lru_cache(maxsize=1)  # each INFO asks, and the folders seldom change

@@ -44,14 +44,14 @@ class _OpenFile:
         return int(_FLOCK.unpack(reply)[0])
 
 
-_open_files: Final[dict[Path, _OpenFile]] = {}
+_open_files: Final[dict[str, _OpenFile]] = {}
 
 
 class DumpLocks:
     """The locks of the cluster in `directory`. All methods may raise OSError. Use one thread."""
 
     def __init__(self, directory: Path) -> None:
-        self._path = directory.resolve() / LOCK_FILE
+        self._path = str(directory.resolve() / LOCK_FILE)
 
     def try_take(self, lock: Lock, stack: ExitStack) -> bool:
         """Takes the lock until `stack` closes. False if it is held, also by this process."""
@@ -73,10 +73,14 @@ class DumpLocks:
 
     def is_held(self, *locks: Lock) -> bool:
         """Whether any process holds one of them."""
-        with self._opened() as file:
-            return any(
-                each in file.held or file.control(fcntl.F_GETLK, each) != fcntl.F_UNLCK for each in locks
-            )
+        file = self._open()  # each INFO asks, so without the cost of `_opened`
+        try:
+            for each in locks:
+                if each in file.held or file.control(fcntl.F_GETLK, each) != fcntl.F_UNLCK:
+                    return True
+            return False
+        finally:
+            self._close_unless_held(file)
 
     async def wait_free(self, lock: Lock) -> None:
         while self.is_held(lock):  # noqa: ASYNC110 - the holder may be another process
@@ -84,13 +88,20 @@ class DumpLocks:
 
     @contextmanager
     def _opened(self) -> Iterator[_OpenFile]:
-        file = _open_files.get(self._path) or _OpenFile(os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600))
-        _open_files[self._path] = file
+        file = self._open()
         try:
             yield file
         finally:
-            if not file.held:
-                os.close(_open_files.pop(self._path).descriptor)
+            self._close_unless_held(file)
+
+    def _open(self) -> _OpenFile:
+        if self._path not in _open_files:
+            _open_files[self._path] = _OpenFile(os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600))
+        return _open_files[self._path]
+
+    def _close_unless_held(self, file: _OpenFile) -> None:
+        if not file.held:
+            os.close(_open_files.pop(self._path).descriptor)
 
     def _release(self, lock: Lock) -> None:
         with self._opened() as file:

@@ -69,7 +69,7 @@ def snapshot_paths(directory: Path, name: str) -> tuple[Path, ...]:
     return _paths_in(directory, nodes, name)
 
 
-@lru_cache(maxsize=1)  # each INFO asks, and paths are slow to build
+@lru_cache(maxsize=1)  # each tick asks, and paths are slow to build
 def _paths_in(directory: Path, nodes: frozenset[str], name: str) -> tuple[Path, ...]:
     return tuple(directory / node / name for node in sorted(nodes))
 

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from client.errors import Failed
 from gossip.state import replace_file
 from node.config.file_access import Access, access_of, grant
+from node.config.json_record import file_in, read_small_file
 from node.snapshots.disk import Files, FreshFile
 from router.dump.kept_copies import COPIED_SUFFIX, ORIGINAL_SUFFIX, next_name, prune
 
@@ -86,12 +87,12 @@ class DumpRecord:
 
     def path(self, directory: Path) -> Path:
         """The dump of the cluster in `directory`."""
-        return Path(self.redis_path) if self.keeps_path else directory.absolute() / OWN_FOLDER / self.name
+        return _places(directory.absolute(), self.name, self.redis_path)[self.keeps_path]
 
     def places(self, directory: Path) -> tuple[Path, ...]:
         """The paths that the dump may have had."""
-        own = directory.absolute() / OWN_FOLDER / self.name
-        return (own, Path(self.redis_path)) if self.redis_path else (own,)
+        both = _places(directory.absolute(), self.name, self.redis_path)
+        return both if self.redis_path else both[:1]
 
     def is_own(self, found: Stamp) -> bool:
         """Whether this file has the content of our dump."""
@@ -116,11 +117,16 @@ class DumpRecord:
         return self.redis_path if not self.keeps_path and os.path.exists(self.redis_path) else ""
 
 
+@lru_cache(maxsize=1)  # each INFO asks, and paths are slow to build
+def _places(directory: Path, name: str, redis_path: str) -> tuple[Path, Path]:
+    return directory / OWN_FOLDER / name, Path(redis_path)
+
+
 def read_dump_record(directory: Path) -> DumpRecord | None:
     """None if the cluster in `directory` keeps no dump. Raises Failed if the record cannot be read."""
-    path = directory / RECORD_FILE
+    path = file_in(directory, RECORD_FILE)
     try:
-        return _parse_record(path.read_bytes())
+        return _parse_record(read_small_file(path))
     except FileNotFoundError:
         return None
     except OSError as error:

@@ -97,15 +97,21 @@ class DumpWriter:
 
     def newer_files(self, record: DumpRecord) -> dict[str, int]:
         """The primaries that have saved since the dump: the Unix time of that, by their directory's name."""
-        paths = {each.parts[-2]: each for each in snapshot_paths(self.directory, record.name)}
-        primaries = set(map(_directory_name, primary_addresses(self._router)))
+        names = [_directory_name(each) for each in primary_addresses(self._router)]
+        if not all(
+            os.path.isdir(f"{self.directory}/{name}") for name in names
+        ):  # with --host, no port names one
+            names = [each.parts[-2] for each in snapshot_paths(self.directory, record.name)]
+
         known_ns = {each.mtime_ns for each in record.node_files.values()}  # a link has its file's time
         newer = {}
-        for name in primaries if primaries <= paths.keys() else paths:  # with --host, no port names a node
-            with suppress(FileNotFoundError):  # it has never saved
-                mtime_ns = paths[name].stat().st_mtime_ns
-                if mtime_ns not in known_ns:
-                    newer[name] = mtime_ns // 1_000_000_000
+        for name in names:
+            try:
+                mtime_ns = os.stat(f"{self.directory}/{name}/{record.name}").st_mtime_ns
+            except FileNotFoundError:  # it has never saved
+                continue
+            if mtime_ns not in known_ns:
+                newer[name] = mtime_ns // 1_000_000_000
         return newer
 
     async def write(self, save: Save, record: DumpRecord) -> None:

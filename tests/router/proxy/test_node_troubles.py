@@ -2,9 +2,11 @@
 
 import pytest
 
-from client.topology import Address
+from client.resp import encode_bulk
+from client.topology import Address, parse_fields
 from router.time_limits import REFUSAL_LASTS_MS
 from tests.router.proxy.scripted_nodes import Cluster
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -40,3 +42,35 @@ async def test_a_report_leaves_out_a_primary_that_cannot_answer(scripted, comman
     scripted.replies["a"] = list(replies)
     await scripted.send(command)
     assert text in str(await scripted.outcome())
+
+
+def keyspace_report(keys):
+    text = b"# Server\r\nrun_id:a\r\n\r\n# Keyspace\r\ndb0:keys=%d,expires=0,avg_ttl=0\r\n" % keys
+    return encode_bulk(text)
+
+
+async def test_info_goes_on_with_the_last_report_of_a_primary_that_falls_silent(scripted):
+    """The first INFO opens the connection. The next two are gathered, and the last one is not waited for."""
+    scripted.replies["a"] = [keyspace_report(1), keyspace_report(2), b""]
+    for keys, silent in ((1, 0), (2, 0), (2, 1)):
+        await scripted.send("INFO keyspace stats")
+        fields = parse_fields(await scripted.outcome())
+        assert (fields["db0"][:7], fields["grapevine_silent_primaries"]) == (f"keys={keys},", str(silent))
+
+
+async def test_a_gathered_report_goes_on_without_a_silent_primary_and_ignores_its_late_reply(scripted):
+    scripted.replies["a"] = [b":5\r\n", b":6\r\n", b"", b":8\r\n"]
+    scripted.router.config.set_many([("slowlog-log-slower-than", "-1")])
+    scripted.router.slow_commands.slow_log.reset()
+    for total in (5, 6):
+        await scripted.send("SLOWLOG LEN")
+        assert await scripted.outcome() == total
+
+    await scripted.send("SLOWLOG LEN")
+    await until(lambda: len(scripted.received) == 3)
+    scripted.router.proxy._monitoring.tick(scripted.router.engine.monotonic_now_ms + 60_000)
+    assert await scripted.outcome() == 0
+
+    await scripted.last_stream.send_all(b":7\r\n")
+    await scripted.send("SLOWLOG LEN")
+    assert await scripted.outcome() == 8
