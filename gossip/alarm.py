@@ -10,9 +10,12 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Final
 
 import trio
 from trio.lowlevel import Abort, RunVar, Task, current_task, reschedule, wait_task_rescheduled
+
+SPREAD_S: Final = 0.005
 
 
 class Alarm:
@@ -21,6 +24,11 @@ class Alarm:
     def __init__(self) -> None:
         self._task: Task | None = None
         self._rung = False
+
+    @property
+    def is_sleeping(self) -> bool:
+        """Whether a task waits for it, and has not been woken."""
+        return self._task is not None
 
     def ring(self) -> None:
         """Ends the current sleep, or the next one if no task is sleeping."""
@@ -62,15 +70,25 @@ class AlarmClock:
 
     def __init__(self) -> None:
         self.due_s: dict[Alarm, float] = {}
+        self._has_rung = False  # in the last call of `ring_due`
 
     def seconds_to_next(self) -> float:
         return min(self.due_s.values(), default=math.inf) - trio.current_time()
 
     def ring_due(self) -> None:
+        """Rings the alarms that are due, but spreads them over several calls for up to SPREAD_S.
+
+        Timers share their beats (timer_alignment.py), and their tasks together would make one long pause for
+        the clients. Trio runs the tasks of a pass in any order, so the call after a ring passes too.
+        """
         now_s = trio.current_time()
+        may_ring = not self._has_rung
+        self._has_rung = False
         for alarm, due_s in self.due_s.items():
-            if due_s <= now_s:
+            if due_s <= (now_s if may_ring else now_s - SPREAD_S) and alarm.is_sleeping:
                 alarm.ring()
+                may_ring = False
+                self._has_rung = True
 
 
 _CLOCK: RunVar[AlarmClock | None] = RunVar("alarm clock", default=None)

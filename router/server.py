@@ -29,6 +29,7 @@ import trio
 from client.login import Login, log_in_as
 from client.tls import present_tls
 from client.topology import Address
+from gossip.alarm import Alarm
 from gossip.service import Service
 from gossip.slots import SLOT_COUNT
 from gossip.state import StateError
@@ -526,6 +527,7 @@ class Router:
     async def _watch_ports(self) -> None:
         """Until the stop: lets a launcher keep the ports, and turns clients away if cut off or removed."""
         health = self.cluster.health
+        alarm = Alarm()
         looks = 0
         while not self._stop.is_set():
             now_ms = boottime_ms()
@@ -539,13 +541,14 @@ class Router:
             KEPT.deposit()
             has_no_cluster = health.is_removed and not health.only_redirects
             self._cut_off.review(is_cut_off=looks >= CUT_OFF_LOOKS or has_no_cluster, backlog=backlog)
-            await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
+            await alarm.sleep(next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms)
 
     async def _tick(self) -> None:
         """Periodically closes idle clients, samples the counters for INFO's rates, and frees memory."""
+        alarm = Alarm()
         while True:
             now_ms = boottime_ms()
-            await trio.sleep((next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms) / 1000)
+            await alarm.sleep(next_beat_ms(now_ms, IDLE_BEAT_MS) - now_ms)
             self.pump.tick()
             self.cluster.health.prolong_patience()
             self._redirected.review()

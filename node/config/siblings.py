@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache
+from os import listdir
 from os.path import exists, isabs
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
@@ -19,9 +20,9 @@ RESUMES_LOG: Final = "cluster.resumes-log"  # exists while a start undoes CONFIG
 
 
 @lru_cache(maxsize=1)  # each INFO of a drop-in asks, and pathlib is slow
-def _places(own: str | Path) -> tuple[Path, str, Path]:
+def _places(own: str | Path) -> tuple[Path, str, str]:
     path = Path(own)
-    return path.parent, path.name, path.parent / LAUNCHER_LOCK
+    return path.parent, path.name, str(path.parent / LAUNCHER_LOCK)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,5 +49,6 @@ class Siblings:
 
     def count_nodes(self) -> int:
         """At least 1. Raises OSError, which a glob would hide."""
-        nodes = (each for each in self.directory.iterdir() if each.name.startswith("node-"))
-        return max(1, sum(exists(each / "node.log") for each in nodes))
+        directory = str(self.directory)  # each beat of the memory budget asks, and pathlib is slow
+        nodes = [name for name in listdir(directory) if name.startswith("node-")]
+        return max(1, sum(exists(f"{directory}/{name}/node.log") for name in nodes))

@@ -111,6 +111,7 @@ class MemoryKeeper:
                     self._gauge.find_processes()
                     if self._gauge.has_new_limit or self._gauge.has_new_nodes:
                         self._reconsider()
+                    await trio.lowlevel.checkpoint()  # the check takes as long again
                 elif self._planned_beat_ms == FULL_BEAT_MS and self._gauge.has_new_limit:
                     self._reconsider()  # its owner raises the limit of a full container, and scales at once
                 self.check()

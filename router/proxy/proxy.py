@@ -118,6 +118,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.inspection.crossslot import SPLITS
+from gossip.alarm import Alarm
 from node.command_facts import ProxyRule
 from node.commands import all_commands, commands_by_name, find_command
 from node.commands.arguments import shown
@@ -464,6 +465,7 @@ class Proxy:
                 nursery.start_soon(self.loading.run)
             task_status.started()
 
+            alarm = Alarm()
             ticked_ms = 0
             while True:
                 if not self.states.has_links:
@@ -474,7 +476,7 @@ class Proxy:
                     self._pump.review_departures()
 
                 step_ms = tick_ms(self._retries.timeout_ms())
-                await trio.sleep(step_ms / 1000)
+                await alarm.sleep(step_ms)
                 ticked_ms += step_ms
 
                 self._tick(reviews=ticked_ms % REVIEW_MS < step_ms)

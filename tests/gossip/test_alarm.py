@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from gossip.alarm import Alarm, alarm_clock
+from gossip.alarm import SPREAD_S, Alarm, alarm_clock
 
 
 async def ring_alarms(task_status: trio.TaskStatus[None]) -> None:
@@ -43,3 +43,28 @@ async def test_nobody_sleeps_for_ever_when_the_loop_ends(autojump_clock: MockClo
                 nursery.start_soon(Alarm().sleep, 9_000)
                 await wait_all_tasks_blocked()
     assert trio.current_time() == 0
+
+
+async def test_alarms_of_one_beat_ring_apart_unless_they_are_late(
+    mock_clock: MockClock, nursery: trio.Nursery
+) -> None:
+    woken = []
+
+    async def sleep() -> None:
+        await Alarm().sleep(1_000)
+        woken.append(True)
+
+    async def count_after_call() -> int:
+        clock.ring_due()
+        await wait_all_tasks_blocked()
+        return len(woken)
+
+    with alarm_clock() as clock:
+        for _ in range(5):
+            nursery.start_soon(sleep)
+        await wait_all_tasks_blocked()
+
+        mock_clock.jump(1)
+        assert [await count_after_call() for _ in range(3)] == [1, 1, 2]
+        mock_clock.jump(2 * SPREAD_S)
+        assert await count_after_call() == 5
