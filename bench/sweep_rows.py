@@ -72,7 +72,9 @@ def _requests(script: str) -> list[bytes]:
 
 
 def _gets(family: Family, keys: Sequence[bytes]) -> Iterator[bytes]:
-    return cycle(b"get %b\r\n" % key if family == "memcached" else encode_command("GET", key) for key in keys)
+    if family == "memcached":  # it would answer each `get` of a pipeline with a system call of its own
+        return cycle(b"mg %b v\r\n" % key for key in keys)
+    return cycle(encode_command("GET", key) for key in keys)
 
 
 def clearing(family: Family) -> list[bytes]:
