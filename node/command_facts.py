@@ -80,7 +80,7 @@ type ProxyRule = Literal[
     "script",  # the same, and the proxy notes its success. It loads a digest's script on the node first
     "split_values",  # one request per key; the replies form an array
     "split_sum",  # one request per key; the replies are added
-    "split_pairs",  # one request per key and value; OK if all succeed
+    "split_pairs",  # one request per key and value; the first reply, if all succeed
     "split_in_python",  # router/proxy/split.py makes the parts with `CommandSpec.part`
     "merge_in_python",  # the result needs all keys together: router/proxy/slot_commands.py
     "any_node",  # no keys; forwarded to an arbitrary node

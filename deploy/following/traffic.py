@@ -23,7 +23,7 @@ from gossip.slots import slot_of
 from node.commands import commands_by_name, find_command
 from node.engine.requests.reply import CommandError
 from node.engine.structures.whole_databases import prefix_of
-from router.proxy.batches import Plan
+from router.proxy.batches import new_plan
 
 if TYPE_CHECKING:
     from node.command_table import CommandSpec
@@ -173,13 +173,7 @@ def _needs_one_slot(spec: CommandSpec) -> bool:
 
 
 def _is_batch(queued: Sequence[list[bytes]]) -> bool:
-    plan = Plan()
-    try:
-        for words in queued:
-            plan.add(words)
-    except CommandError:
-        return False
-    return True
+    return all(map(new_plan().add, queued))
 
 
 async def used_commands(source: Layout) -> set[str]:

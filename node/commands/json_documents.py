@@ -47,7 +47,7 @@ COMMANDS = (
     ),
     _json(
         "json.mget", -3, "readonly fast",
-        keys=(KeySpec("RO access", last=-2),), arguments="key:key... path:string", proxy="split_in_python",
+        keys=(KeySpec("RO access", last=-2),), arguments="key:key... path:string", proxy="split_values",
         summary="Returns the values at one path in several documents.",
     ),
     _read(

@@ -137,7 +137,7 @@ COMMANDS = (
         complexity="O(N) in the number of keys",
         tips="request_policy:multi_shard response_policy:all_succeeded",
         event=KeyEvent("$", "set", expire="option", no_del=True),
-        retry=UNLESS_CONDITIONAL, proxy="split_in_python", internal_flags="batch_write key_only",
+        retry=UNLESS_CONDITIONAL, proxy="split_pairs", internal_flags="batch_write key_only",
         summary="Stores several values with one expiry; with NX or XX, all of them or none.",
     ),
     _string(

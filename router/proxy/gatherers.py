@@ -15,6 +15,7 @@ from node.commands import commands_by_name
 from node.engine.proxy.forwarding import Client
 from router.dump.commands import DumpCommands
 from router.proxy import all_keys, fan_out, slot_commands
+from router.proxy.batches import Batches
 from router.proxy.scripts import Scripts
 from router.proxy.server_config import gather_config
 
@@ -26,11 +27,13 @@ JOINS_OF_READS: Final = frozenset(
 )
 
 
-def gatherers(scripts: Scripts, dump: DumpCommands | None) -> dict[str, Gatherer]:
+def gatherers(scripts: Scripts, batches: Batches, dump: DumpCommands | None) -> dict[str, Gatherer]:
     """By the name of each command that has one. `dump`: None unless the router answers for a drop-in's."""
     table = {name: found for name, spec in commands_by_name().items() if (found := _by_row(spec))}
     table |= {
         "config|get": partial(gather_config, bytes if dump is None else dump.with_path),
+        "exec": batches.send,
+        "pfcount": slot_commands.gather_sketches,
         "scan": slot_commands.gather_scan,
         "script|exists": partial(_find_scripts, scripts),
         "script|load": partial(_load_script, scripts),

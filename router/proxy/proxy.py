@@ -306,7 +306,7 @@ class Proxy:
             "watch": self._transactions.watch,
             "written_shards": self._confirmations.count_copies,
         }
-        self._gatherers = gatherers(self._scripts, self._dump) | self._monitoring.gatherers()
+        self._gatherers = gatherers(self._scripts, self._batches, self._dump) | self._monitoring.gatherers()
         self._watch_hot_keys(shares_ports=siblings is not None)
 
     def _watch_hot_keys(self, *, shares_ports: bool) -> None:

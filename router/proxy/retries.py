@@ -24,6 +24,7 @@ import trio
 from client.resp import encode_command
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, aborted_by
+from node.engine.proxy.batches import is_in_batch
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pipeline import OUTCOME_UNKNOWN, after_loss
 from node.engine.requests.reply import LEASE_ENDED_MARK
@@ -426,7 +427,8 @@ class Retries:
         return client.retry_count > 0
 
     def _answer(self, client: Client, number: int, reply: bytes) -> None:
-        if self._outages.closes(client, reply) and not client.has_waiting_replies:
+        is_whole_reply = not is_in_batch(client, number)  # a batch reports an error for each command
+        if is_whole_reply and self._outages.closes(client, reply) and not client.has_waiting_replies:
             self._pump.give_up(client, reply[1:-2].decode("latin-1"))
         else:
             client.answer(number, reply)

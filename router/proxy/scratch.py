@@ -18,7 +18,7 @@ def _session() -> Session:
     engine = Engine(hash_key=secrets.token_bytes(16), clock_ms=1)
     install_compiled(engine.registry)
     for spec in all_commands():
-        if spec.name in ("set", "pfcount", "flushdb", "json.set", "json.mset"):
+        if spec.name in ("set", "flushdb", "json.set", "json.mset"):
             engine.add_command(spec)
     engine.keyspace.set_collection_limit("json.max-document-size", 0)  # the nodes apply their own limits
     engine.keyspace.set_collection_limit("json.max-path-limit", 2_000)
@@ -37,16 +37,3 @@ def run_apart(commands: Sequence[Sequence[bytes]]) -> bytes:
 def content_of(reply: bytes) -> bytes | None:
     """The content of an encoded bulk string; None for a null."""
     return None if reply.startswith((b"$-1", b"_")) else reply.partition(b"\r\n")[2][:-2]
-
-
-def count_distinct(replies: list[bytes]) -> bytes:
-    """The reply to PFCOUNT of these values.
-
-    Args:
-        replies: the encoded replies to GET, none of them an error.
-    """
-    found = (value for value in map(content_of, replies) if value is not None)
-    copies = [(b"SET", b"%d" % number, value) for number, value in enumerate(found)]
-    # With a second key, PFCOUNT reads the registers even of a single value, and not its cached count.
-    names = [b"missing", *(name for _, name, _ in copies)]
-    return run_apart([*copies, (b"PFCOUNT", *names)]) if copies else b":0\r\n"

@@ -5,7 +5,7 @@ Each function returns the encoded reply, and raises CommandError or Broken.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -13,6 +13,7 @@ from client.resp import encode_array, encode_bulk, encode_command
 from gossip.slots import SLOT_COUNT, slot_of
 from node.commands import find_command
 from node.commands.slot_migration import read_slot
+from node.engine.commands.hll_commands import count_union
 from node.engine.requests.reply import CommandError
 from node.engine.structures.whole_databases import home_of
 from router.proxy import fan_out
@@ -20,7 +21,7 @@ from router.proxy.fan_out import SLOT_BITS
 from router.proxy.hidden_cluster import refuse_if_hidden
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries
-from router.proxy.scratch import count_distinct
+from router.proxy.scratch import content_of
 from router.proxy.split import split
 
 if TYPE_CHECKING:
@@ -140,8 +141,20 @@ async def split_by_slot(retries: Retries, request: Request) -> bytes:
     return await split(partial(retries.ask_each, links), client, spec, words)
 
 
+def gather_sketches(client: Client, words: list[bytes]) -> bool:
+    """The gatherer of PFCOUNT."""
+    slots, requests = zip(*_sketch_reads(words), strict=True)
+    return client.gather(slots, _distinct_count, requests)
+
+
 async def count_merged(retries: Retries, request: Request) -> bytes:
     """PFCOUNT of keys on several nodes."""
-    reads = [(slot_of(key), encode_command("GET", key)) for key in request.words[1:]]
-    values = await retries.ask_each(request.links, reads)
-    return fan_out.first_error(values) or count_distinct(values)
+    return _distinct_count(await retries.ask_each(request.links, _sketch_reads(request.words)))
+
+
+def _sketch_reads(words: list[bytes]) -> list[tuple[int, bytes]]:
+    return [(slot_of(key), encode_command(b"GET", key)) for key in words[1:]]
+
+
+def _distinct_count(replies: Sequence[bytes]) -> bytes:
+    return fan_out.first_error(replies) or count_union([*map(content_of, replies)])

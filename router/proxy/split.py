@@ -1,4 +1,4 @@
-"""Splits the commands whose rows say `split_in_python`. The compiled forwarding splits MGET, MSET and DEL."""
+"""Splits JSON.MSET, and the commands in a batch. The compiled forwarding splits the others."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from gossip.slots import slot_of
 from node.engine.requests.databases import name_refusal
 from node.engine.requests.reply import CommandError
 from router.proxy import fan_out
-from router.proxy.crossslot import CROSSSLOT
 from router.proxy.scratch import content_of, run_apart
 
 if TYPE_CHECKING:
@@ -24,19 +23,15 @@ AskEach = Callable[[Sequence[tuple[int, bytes]]], Awaitable[list[bytes]]]  # req
 
 
 async def split(ask: AskEach, client: Client, spec: CommandSpec, words: list[bytes]) -> bytes:
-    """Runs a command with keys of several slots. An error in one slot does not undo the others."""
+    """Runs a JSON.MSET with keys of several slots. An error in one slot does not undo the others."""
     check_groups(spec, words)
-    if "write" not in spec.flags:
-        return join_of_parts(spec)(await ask(parts_of(spec, words)))
     positions = spec.key_positions(words)
     for at in positions:  # a node would refuse only that part
         if refusal := name_refusal(client, words[at]):
             raise CommandError(refusal)
-    options = words[positions[-1] + spec.key_specs[0].step :]
-    if any(word.lower() in (b"nx", b"xx") for word in options):  # no node sees all the keys
-        raise CommandError(CROSSSLOT)
-    if spec.group == "json" and (error := await _try_documents(ask, client, words, positions)):
+    if error := await _try_documents(ask, client, words, positions):
         return error
+
     writes = parts_of(spec, words)
     for slot, _ in writes:
         client.wrote_to(slot)

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_array, encode_command
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNSENT, Backend
+from node.engine.proxy.batches import items_of
 from node.engine.proxy.borrowed import NodeWatch
 from node.engine.requests.reply import CommandError
 from node.engine.requests.steps import at_once
 from router.proxy.attempts import Attempts, timed_out
-from router.proxy.batches import items_of
 from router.proxy.crossslot import CROSSSLOT
 from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
 from router.proxy.identity import Identity

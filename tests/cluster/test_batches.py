@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from router.proxy.batches import COMMANDS_PER_TURN
 from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.oracle import RedisServer, Wire, compare
@@ -89,9 +90,11 @@ def test_random_batches_reply_as_one_redis_does(wire: Wire, resp: int, database:
             side.pipeline(commands(f"HELLO {resp}", f"SELECT {database}"))
         for _ in range(60):
             compare(wire, theirs, commands(*FILL))
-            for kind in (READS, WRITES, READS):
+            lines: list[str] = []
+            for kind in (READS, WRITES, WRITES, READS):
                 batch = map(filled, chance.choices(kind, k=chance.randint(1, 12)))
-                compare(wire, theirs, commands("MULTI", *batch, "EXEC"))
+                lines += ["MULTI", *batch, "EXEC", filled("MGET K K")]
+            compare(wire, theirs, commands(*lines))
             compare(
                 wire, theirs, commands(*(f"{name} {key}" for key in KEYS for name in ("GET", "EXPIRETIME")))
             )
@@ -116,6 +119,14 @@ def test_any_other_transaction_is_refused_whole(
 ) -> None:
     assert execute(wire, *lines).startswith(b"-CROSSSLOT ")
     assert client.dbsize() == 0
+
+
+def test_a_batch_too_long_for_one_turn_keeps_its_order(client: redis.Redis) -> None:
+    batch = client.pipeline()
+    for number in range(COMMANDS_PER_TURN + 1):
+        batch.set(PAGES[number % 2], number)
+    assert batch.execute() == [True] * (COMMANDS_PER_TURN + 1)
+    assert client.mget(PAGES[:2]) == [b"%d" % COMMANDS_PER_TURN, b"%d" % (COMMANDS_PER_TURN - 1)]
 
 
 def test_a_watch_or_a_refused_command_stops_the_whole_batch(client: redis.Redis, wire: Wire) -> None:

@@ -290,6 +290,8 @@ def test_msetex_reaches_all_shards_unless_it_is_conditional(client: redis.Redis)
     with pytest.raises(redis.ResponseError, match="invalid expire time"):
         client.execute_command("MSETEX", 2, "a", 1, "b", 2, "EX", 0)
     assert client.exists("a", "b") == 0
+    assert client.execute_command("MSETEX", 2, keys[0], "nx", keys[1], "xx", "KEEPTTL") == 1
+    assert (client.mget(keys[:2]), client.ttl(keys[1]) > 0) == (["nx", "xx"], True)
     assert [client.execute_command("MSETEX", 2, "{a}1", 1, "{a}2", 2, "NX") for _ in range(2)] == [1, 0]
 
 

@@ -32,9 +32,12 @@ from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 
+cdef bytes DAMAGED = b"INVALIDOBJ Corrupted HLL object detected"
+cdef bytes NO_SKETCH = b"WRONGTYPE Key is not a valid HyperLogLog string value."
+
 
 cdef int _damaged(Session s) except -1:
-    return s.reply_error("INVALIDOBJ Corrupted HLL object detected")
+    return s.reply_error_bytes(DAMAGED)
 
 
 # Returns 1 for a sketch or a missing key. Otherwise writes the error.
@@ -45,7 +48,7 @@ cdef bint _is_sketch(Session s, Entry *entry) except -1:
     if not check_type(s, entry, TYPE_STRING):
         return False
     if not hll_looks_right(entry_string(entry, scratch)):
-        s.reply_error("WRONGTYPE Key is not a valid HyperLogLog string value.")
+        s.reply_error_bytes(NO_SKETCH)
         return False
     return True
 
@@ -150,6 +153,24 @@ cdef int _pfcount(Session s) except -1:
     hll_cache(entry_mutable_bytes(entry), cardinality)
     s.changed(1)
     return s.reply_int64(<int64_t> cardinality)
+
+
+def count_union(list values not None):
+    """The encoded reply to PFCOUNT of keys with these values, for a router. None stands for a missing key."""
+    cdef uint8_t registers[HLL_REGISTERS]
+    cdef bytes value
+    cdef Span sketch
+    memset(registers, 0, HLL_REGISTERS)
+
+    for value in values:
+        if value is None:
+            continue
+        sketch = span_of(<const char *> value, len(value))
+        if not hll_looks_right(sketch):
+            return b"-%b\r\n" % NO_SKETCH
+        if not hll_merge(registers, sketch):
+            return b"-%b\r\n" % DAMAGED
+    return b":%d\r\n" % <int64_t> hll_estimate(registers)
 
 
 # Each change of a sparse sketch walks its runs, so only the registers that differ are raised. 0: the sketch is damaged.

@@ -4,7 +4,7 @@
     keys of several slots   split_keys.pyx
     a script or function    script_calls.pyx
     a read of a hot key     hot_reads.pyx
-    MULTI, EXEC, WATCH      transactions.pyx
+    MULTI, EXEC, WATCH      transactions.pyx; with keys of several slots, batches.pyx
     what may publish        publishing.pyx keeps it behind the client's earlier writes
     a blocking command      blocking_commands.pyx
     SELECT                  leads to the pool that Python found for it the last time
@@ -24,6 +24,7 @@ from libc.stdint cimport uint8_t, uint32_t
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.proxy.backends cimport Pool
+from node.engine.proxy.batches cimport try_batch, write_batch
 from node.engine.proxy.blocking_commands cimport can_block, try_blocking
 from node.engine.proxy.checks cimport is_permitted, may_write, refusal_of, slot_of_keys
 from node.engine.proxy.departures cimport Departures, may_be_held
@@ -55,7 +56,7 @@ from node.engine.proxy.pipeline cimport (
 from node.engine.proxy.publishing cimport DEFER, WAIT, defer, note_write, send_deferred, way_to_publish
 from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.proxy.script_calls cimport send_script
-from node.engine.proxy.split_keys cimport keep_part, split, write_joined
+from node.engine.proxy.split_keys cimport keep_part, needs_all_keys, split, write_joined
 from node.engine.proxy.transactions cimport end_watch, queue, send_transaction, try_watch, try_watched_exec
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
@@ -271,7 +272,7 @@ cdef int _across_slots(Client client, Command command, int routing) except -1:
     cdef int outcome
     if routing == ROUTING_MERGED:
         return _run(client, command, ROUTING_IN_PYTHON)
-    if routing != ROUTING_ONE and routing != ROUTING_SCRIPT:
+    if routing != ROUTING_ONE and routing != ROUTING_SCRIPT and not needs_all_keys(client, command):
         outcome = split(client, command, routing)
         note_write(client, &client.publisher, command, SEVERAL_SLOTS)
         return outcome
@@ -294,6 +295,8 @@ cdef int _run(Client client, Command command, int routing) except -1:
 cdef int _try_in_turn(Client client, Command command, int routing) except -1:
     """Returns TAKEN, WAITS or ALONE."""
     if routing == ROUTING_EXEC:
+        if client.transaction is not None and client.transaction.slot == SEVERAL_SLOTS:
+            return try_batch(client, &client.publisher)
         return send_transaction(client, &client.publisher)
     if client.subscribed or client.engine.calls_observed:  # Python shows the monitors what reaches no node
         return ALONE
@@ -481,7 +484,7 @@ cdef class Client(Pipeline):
         return keep_part(self, first, words)
 
     cdef int _write_joined(self, Request *head) except -1:
-        return write_joined(self, head)
+        return write_batch(self, head) if head.join == ROUTING_EXEC else write_joined(self, head)
 
     # ---------------------------------------------------------------------------------------- transactions
 

@@ -30,6 +30,7 @@ from node.engine.memcached.conversation cimport (
     VERB_LOG_IN,
     VERB_META_DEBUG,
     VERB_META_GET,
+    VERB_NOOP,
     VERB_QUIT,
     VERB_REFUSED,
     VERB_VERSION,
@@ -51,6 +52,7 @@ from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.proxy.split_keys cimport send_parts
 from node.engine.requests.authorization cimport must_log_in
 from node.engine.requests.engine cimport PAUSE_NONE
+from node.engine.requests.key_positions cimport KeyPositions
 from node.engine.requests.rate_limits cimport note_taken
 from node.engine.requests.registry cimport FLAG_WRITE, Command
 from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
@@ -79,6 +81,11 @@ cdef inline int _first_key_of(MemcachedSession own, Line *line) noexcept:
 
 cdef inline bint _only_reads(Line *line) noexcept:
     return line.verb == VERB_GET or line.verb == VERB_GETS or line.verb == VERB_META_GET
+
+
+# Libraries end a pipeline of quiet requests with a no-op, and ask for the version to check a connection.
+cdef inline bint _changes_nothing(Line *line) noexcept:
+    return line.verb == VERB_NOOP or line.verb == VERB_VERSION
 
 
 # Adds the keys of the request that `own` has just framed.
@@ -172,7 +179,7 @@ cdef class MemcachedClient(Client):
         reads = _only_reads(line)
         if line.verb <= VERB_GATS and self.argc > first_key + 1:
             self.first_key = first_key
-            outcome = send_parts(self, first_key, 1, reads, ROUTING_VALUES)
+            outcome = send_parts(self, KeyPositions(first_key, self.argc - 1, 1), reads, ROUTING_VALUES)
         else:
             self.key = self.argv[first_key]
             slot = <int> (line.key.slot if line.located else slot_of_span(self.key))
@@ -217,11 +224,13 @@ cdef class MemcachedClient(Client):
         cdef Span value = self.argv[self.argc - 1] if self.argc > 0 else span_of(NULL, 0)
         cdef Span mechanism = self.argv[1] if self.argc > 1 else value
         cdef long long errors = own.shared.counters.auth_errors
+        cdef Py_ssize_t mark = self.out.used_bytes
         own.rewind(0)
-        if self.first != self.next:
+        if self.first != self.next and not (_changes_nothing(line) and self._may_answer_ahead()):
             return self._wait_for_replies(0)
         own._process(raw.at, raw.len_bytes, &taken_bytes, 1)
         buf_append(&self.out, own.out.data, own.out.used_bytes)
+        self._keep_in_turn(mark)
         count_if_error(self, span_of(own.out.data, own.out.used_bytes))
         own.rewind(0)
         self.reply_mode = REPLIES_ON

@@ -239,7 +239,7 @@ cdef class StreamFilter:
         rule = command.spec.proxy
         if rule == "split_sum":
             return self._split(words[0], words, count, 1)
-        if count % 2 == 1 and (rule == "split_pairs" or span_is(words[0], "MSETNX")):  # MSETNX is only sent if it succeeded
+        if keys.first == 1 and count % 2 == 1 and (rule == "split_pairs" or span_is(words[0], "MSETNX")):  # MSETNX is only sent if it succeeded
             return self._split(span_of(b"SET", 3), words, count, 2)
         return self._in_python(words, count)
 

@@ -47,6 +47,7 @@ def filtered(stream: FollowedStream, text: str) -> str:
         ("MSET b 1 a 2;UNLINK a b", "MULTI;SET a 2;EXEC;MULTI;UNLINK a;EXEC"),
         ("JSON.MSET a $ [1] b $ 2 a $[0] 3", "MULTI;JSON.MSET a $ [1];JSON.MSET a $[0] 3;EXEC"),
         ("MSETEX 2 b 1 a 2 PXAT 9", "MSETEX 1 a 2 PXAT 9"),
+        ("MSETEX 2 b 1 a 2 KEEPTTL", "MSETEX 1 a 2 KEEPTTL"),
         ("COPY a b;ZUNIONSTORE b 1 a;XGROUP DESTROY a g;XGROUP DESTROY b g", "XGROUP DESTROY a g"),
         ("SELECT 20;SET a 1;SELECT 2;SET a 2", "SELECT 2;SET a 2"),
         ("INCR a;REPLCONF SLOTS migrating 15495 x;DEL a", "INCR a"),

@@ -77,6 +77,19 @@ def test_answers_come_in_order(routed: Routed) -> None:
     )
 
 
+def test_a_pipeline_goes_on_behind_a_no_op(routed: Routed) -> None:
+    client = routed.connect().client
+    assert client.feed(b"mg a v\r\nmn\r\nversion\r\nmg b v q\r\nmn\r\n") == b""
+    assert client.in_flight == 2
+    assert routed.pass_on()
+    assert [line.split()[0] for line in client.take_output().splitlines()] == [
+        b"EN",
+        b"MN",
+        b"VERSION",
+        b"MN",
+    ]
+
+
 def test_a_value_that_is_too_large_takes_the_old_one_with_it(routed: Routed) -> None:
     client = routed.connect()
     client.feed(b"set a 0 0 1\r\n1\r\n")

@@ -1,0 +1,26 @@
+from collections.abc import Callable, Iterator, Sequence
+
+from node.command_table import CommandSpec
+from node.engine.proxy.pipeline import Pipeline
+
+DISCARDED: bytes
+
+type Parts = tuple[Sequence[tuple[int, bytes]], Callable[[Sequence[bytes]], bytes]]
+
+class Plan:
+    """A batch, divided by slot. See batches.pyx."""
+
+    def __init__(
+        self,
+        find_command: Callable[[list[bytes]], CommandSpec | None],
+        divide: Callable[[CommandSpec, list[bytes]], Parts],
+    ) -> None: ...
+    @property
+    def written_keys(self) -> list[bytes]: ...
+    def add(self, words: list[bytes]) -> bool: ...
+    def requests(self, lead: bytes | None) -> tuple[list[tuple[int, bytes]], list[int]]: ...
+    def results(self, replies: Sequence[bytes]) -> Iterator[bytes]: ...
+    def send(self, client: Pipeline) -> bool: ...
+
+def items_of(array: bytes) -> Iterator[bytes]: ...
+def is_in_batch(client: Pipeline, number: int) -> bool: ...
