@@ -32,7 +32,7 @@ from node.engine.structures.geohash cimport (
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.resp cimport resp_line
-from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, write_decimal
+from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, write_decimal, write_places
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
 from node.engine.structures.zset cimport Sorted, Walk, sorted_between_scores, sorted_score, walk_begin, walk_next
@@ -41,9 +41,6 @@ from node.engine.commands.zset_commands cimport COUNT_CHANGED, ONLY_NEW, ONLY_OL
 
 cdef extern from "stdio.h" nogil:
     int snprintf(char *into, size_t room, const char *format, ...)
-
-cdef enum:
-    DISTANCE_TEXT_BYTES = 400  # the longest double in plain decimals has 310 digits
 
 cdef enum:
     ORDER_ANY = 0
@@ -94,7 +91,7 @@ cdef bint _unit_at(Session s, int index, double *meters) except -1:
 
 
 cdef bint _place_at(Session s, int index, Place *place) except -1:
-    cdef char text[2 * DISTANCE_TEXT_BYTES]
+    cdef char text[DECIMAL_BYTES_MAX]
     cdef int len_bytes
     if not double_at(s, index, &place.longitude, "ERR value is not a valid float"):
         return False
@@ -193,8 +190,8 @@ cdef int _geoadd(Session s) except -1:
 
 
 cdef int _reply_distance(Session s, double distance) except -1:
-    cdef char text[DISTANCE_TEXT_BYTES]
-    return s.reply_bulk(span_of(text, snprintf(text, sizeof(text), "%.4f", distance)))
+    cdef char text[DECIMAL_BYTES_MAX]
+    return s.reply_bulk(span_of(text, write_places(distance, 4, text)))
 
 
 cdef int _reply_degrees(Session s, double degrees) except -1:

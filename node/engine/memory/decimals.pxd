@@ -17,3 +17,5 @@ cdef inline bint is_finite(long double value) noexcept nogil:
 cdef bint parse_decimal(Span text, long double *value) noexcept nogil
 # Writes plain decimals with up to 17 places, without trailing zeros or minus zero. `into` has DECIMAL_BYTES_MAX bytes.
 cdef Py_ssize_t write_decimal(long double value, char *into) noexcept nogil
+# Writes as printf's "%.*Lf" does, with 1 to 17 places. `into` has DECIMAL_BYTES_MAX bytes.
+cdef Py_ssize_t write_places(long double value, int places, char *into) noexcept nogil

@@ -165,6 +165,8 @@ cdef Py_ssize_t double_to_bytes(double value, uint8_t *out) except -1:
 cdef Py_ssize_t double_to_long_bytes(double value, uint8_t *out) noexcept nogil:
     if isnan(value) or isinf(value):
         return _write_special(value, out)
+    if 0 < fabs(value) < 1e17 and <double> <int64_t> value == value:
+        return int64_to_bytes(<int64_t> value, out)
     return snprintf(<char *> out, DOUBLE_TEXT_BYTES, "%.17g", value)
 
 

@@ -6,13 +6,14 @@ null is decoded as cjson.null. A setting that a script changes (depth, digits) l
 Source: https://kyne.au/~mark/software/lua-cjson-manual.html
 """
 
-from libc.math cimport isfinite, isnan
-from libc.stdint cimport uint8_t
+from libc.math cimport fabs, isfinite, isnan
+from libc.stdint cimport int64_t, uint8_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport strtod
 from libc.string cimport memchr, memcmp, strlen, strncmp
 
 from node.engine.memory.characters cimport UTF8_BYTES_MAX, hex_value, is_high_surrogate, is_low_surrogate, join_surrogates, write_utf8
+from node.engine.memory.span cimport int64_to_bytes
 from node.engine.scripts.lua cimport (
     LUA_TBOOLEAN,
     LUA_TLIGHTUSERDATA,
@@ -99,6 +100,7 @@ cdef int _put_string(lua_State *L, Text *text) noexcept:
 
 cdef int _put_number(lua_State *L, Text *text, const JsonRules *rules, double number) noexcept:
     cdef char digits[32]
+    cdef Py_ssize_t len_bytes
     if not isfinite(number):
         if rules.encode_invalid == 0:
             return _refuse(L, LUA_TNUMBER, b"must not be NaN or Inf")
@@ -106,6 +108,10 @@ cdef int _put_number(lua_State *L, Text *text, const JsonRules *rules, double nu
             return text_put(L, text, b"null", 4)
         if isnan(number):
             return text_put(L, text, b"nan", 3)
+    if 0 < fabs(number) < 1e14 and <double> <int64_t> number == number:
+        len_bytes = int64_to_bytes(<int64_t> number, <uint8_t *> digits)
+        if len_bytes <= rules.digits:
+            return text_put(L, text, digits, len_bytes)
     snprintf(digits, 32, b"%.*g", rules.digits, number)
     return text_put(L, text, digits, strlen(digits))
 

@@ -1,5 +1,6 @@
 """String commands give a real server's replies, byte by byte, in both protocols."""
 
+import random
 import shlex
 
 import pytest
@@ -107,3 +108,14 @@ def test_longest_common_subsequence(
     compare(
         ours, theirs, [[b"MSET", b"a", texts[0].encode(), b"b", texts[1].encode()], command, [b"GET", key]]
     )
+
+
+def test_increments_of_every_magnitude_are_written_as_redis_does(ours: Ours, theirs: Wire) -> None:
+    chance = random.Random(1)
+    numbers = [chance.uniform(-1, 1) * 10.0 ** chance.randint(-20, 20) for _ in range(500)]
+    texts = [*map(repr, numbers), *map(float.hex, numbers)]
+    texts += [(each / 2**18).hex() for each in range(1, 40, 2)]  # ties in the 18th place
+    texts += ["0.999999999999999999", "-1.999999999999999999", "999999999999999999", "-1e-30"]
+
+    fresh(ours, theirs, 2)
+    compare(ours, theirs, [[b"INCRBYFLOAT", text.encode(), text.encode()] for text in texts])
