@@ -65,13 +65,34 @@ cdef extern from *:
     }
 
     #if defined(__x86_64__)
+    #include <immintrin.h>
+
     __attribute__((target("popcnt"))) static uint64_t count_words_popcnt(const uint8_t *at, size_t len_bytes) {
         return count_words(at, len_bytes);
+    }
+
+    /* Looks up each half byte in a table of 16 counts (Mula et al., Faster Population Counts Using AVX2 Instructions, 2018). */
+    __attribute__((target("avx2,popcnt"))) static uint64_t count_vectors_avx2(const uint8_t *at, size_t len_bytes) {
+        const __m256i table = _mm256_broadcastsi128_si256(_mm_setr_epi8(0, 1, 1, 2, 1, 2, 2, 3, 1, 2, 2, 3, 2, 3, 3, 4));
+        const __m256i low = _mm256_set1_epi8(15), zero = _mm256_setzero_si256();
+        __m256i sums = zero;
+        for (; len_bytes >= 256; at += 256, len_bytes -= 256) {
+            __m256i counts = zero;
+            #pragma GCC unroll 8
+            for (int index = 0; index < 8; index++) {
+                __m256i bytes = _mm256_loadu_si256((const __m256i *) at + index);
+                counts = _mm256_add_epi8(counts, _mm256_shuffle_epi8(table, bytes & low));
+                counts = _mm256_add_epi8(counts, _mm256_shuffle_epi8(table, _mm256_srli_epi16(bytes, 4) & low));
+            }
+            sums += _mm256_sad_epu8(counts, zero);
+        }
+        return (uint64_t) (sums[0] + sums[1] + sums[2] + sums[3]) + count_words(at, len_bytes);
     }
     #endif
 
     static uint64_t bits_count(const uint8_t *at, size_t len_bytes) {
     #if defined(__x86_64__)
+        if (__builtin_cpu_supports("avx2")) return count_vectors_avx2(at, len_bytes);
         if (__builtin_cpu_supports("popcnt")) return count_words_popcnt(at, len_bytes);
     #endif
         return count_words(at, len_bytes);

@@ -82,7 +82,7 @@ cdef int _pfadd(Session s) except -1:
     if not _begin(&sketch, entry):
         return _damaged(s)
     for index in range(2, s.argc):
-        checkpoint(ITEM_WORK)
+        checkpoint(ITEM_WORK + (0 if sketch.len_bytes == HLL_DENSE_BYTES else sketch.len_bytes))  # sparse runs are walked
         value = hll_pattern(s.argv[index], &register)
         done = hll_raise(&sketch, register, value, s.keyspace.limits.sketch_sparse_bytes)
         if done == HLL_DAMAGED:
@@ -126,8 +126,8 @@ cdef int _pfcount(Session s) except -1:
     cdef uint64_t cardinality
     cdef bint valid = False, dense = False
     cdef int index
-    memset(registers, 0, HLL_REGISTERS)
     if s.argc > 2:
+        memset(registers, 0, HLL_REGISTERS)
         for index in range(1, s.argc):
             if not _merge_key(s, index, not s.no_touch, registers, &dense):
                 return 0
@@ -143,6 +143,7 @@ cdef int _pfcount(Session s) except -1:
     cardinality = hll_cached(value, &valid)
     if valid:
         return s.reply_int64(<int64_t> cardinality)
+    memset(registers, 0, HLL_REGISTERS)
     if not hll_merge(registers, value):
         return _damaged(s)
     cardinality = hll_estimate(registers)

@@ -35,6 +35,7 @@ cdef enum:
     VALUE_RUN_MAX = 4
     SPARSE_VALUE_MAX = 32
     RUNS_JOINED = 5
+    SKIPPED_BYTES_MIN = 1024  # a shorter sketch has too many runs of two bytes for a search by words
 
 cdef uint64_t MURMUR_SEED = 0xADC83B19
 cdef uint64_t MURMUR_FACTOR = 0xC6A4A7935BD1E995
@@ -210,6 +211,19 @@ cdef void _join(Sketch *sketch, uint8_t *at) noexcept nogil:
         at += 1
 
 
+# The number of registers in eight runs of one byte each. If one of them is longer, returns more than a sketch has.
+cdef inline int _registers_in_word(const uint8_t *at) noexcept nogil:
+    cdef uint64_t word, values, counts
+    memcpy(&word, at, 8)
+    if ~word & (word << 1) & 0x8080808080808080ULL:
+        return HLL_REGISTERS + 1
+
+    values = word >> 7 & 0x0101010101010101ULL
+    counts = word & (0x3F3F3F3F3F3F3F3FULL ^ values * 0x3C)
+    counts = (counts + (counts >> 8)) & 0x00FF00FF00FF00FFULL
+    return 8 + <int> (counts * 0x0001000100010001ULL >> 48)
+
+
 cdef int _raise_sparse(Sketch *sketch, int index, int value, int64_t sparse_bytes_max) noexcept nogil:
     cdef uint8_t *at = sketch.bytes + HLL_HEADER_BYTES
     cdef uint8_t *end = sketch.bytes + sketch.len_bytes
@@ -218,10 +232,16 @@ cdef int _raise_sparse(Sketch *sketch, int index, int value, int64_t sparse_byte
     cdef uint8_t *fresh_end
     cdef int first = 0
     cdef int grown
+    cdef bint skips = sketch.len_bytes >= SKIPPED_BYTES_MIN
     cdef _Run run
     if value > SPARSE_VALUE_MAX:
         return HLL_TOO_SPARSE
     while True:
+        while skips and end - at >= 8 and first + _registers_in_word(at) <= index:
+            first += _registers_in_word(at)
+            before = at + 7
+            at += 8
+
         if at >= end or not _read_run(at, end, &run):
             return HLL_DAMAGED
         if index < first + run.count:
@@ -290,11 +310,40 @@ cdef void hll_pack(Sketch *sketch, const uint8_t *registers) noexcept nogil:
 
 # --- counting ------------------------------------------------------------------------------------------------
 
-# Handles eight registers at once, each in one byte of a word.
+# AVX2 is chosen at run time, so one build runs everywhere. Returns how many groups of eight registers it has merged.
+cdef extern from *:
+    """
+    #include <stdint.h>
+    #if defined(__x86_64__)
+    #include <immintrin.h>
+
+    /* Each half of a vector takes 12 bytes. The loads begin four bytes early and end four late, so the last step is left out. */
+    __attribute__((target("avx2"))) static int merge_groups_avx2(uint8_t *registers, const uint8_t *packed, int groups) {
+        const __m256i spread = _mm256_setr_epi8(
+            4, 5, 6, -1, 7, 8, 9, -1, 10, 11, 12, -1, 13, 14, 15, -1, 0, 1, 2, -1, 3, 4, 5, -1, 6, 7, 8, -1, 9, 10, 11, -1);
+        int done = 0;
+        for (; done + 4 < groups; done += 4) {
+            __m256i *into = (__m256i *) (registers + 8 * done);
+            __v8su four = (__v8su) _mm256_shuffle_epi8(_mm256_loadu_si256((const __m256i *) (packed + 6 * done - 4)), spread);
+            four = (four & 0xFFF) | (four << 4 & 0x0FFF0000);
+            four = (four & 0x003F003F) | (four << 2 & 0x3F003F00);
+            _mm256_storeu_si256(into, _mm256_max_epu8(_mm256_loadu_si256(into), (__m256i) four));
+        }
+        return done;
+    }
+    #define merge_groups(registers, packed, groups) (__builtin_cpu_supports("avx2") ? merge_groups_avx2(registers, packed, groups) : 0)
+    #else
+    #define merge_groups(registers, packed, groups) 0
+    #endif
+    """
+    int merge_groups(uint8_t *registers, const uint8_t *packed, int groups) noexcept nogil
+
+
+# Handles the remaining registers eight at once, each in one byte of a word.
 cdef void _merge_dense(uint8_t *registers, const uint8_t *packed) noexcept nogil:
     cdef uint64_t word, old, keeps
     cdef int group
-    for group in range(HLL_REGISTERS // 8):
+    for group in range(merge_groups(registers, packed, HLL_REGISTERS // 8), HLL_REGISTERS // 8):
         memcpy(&word, packed + 6 * group - 2, 8)  # starts two bytes early, so that it never reads past the end
         word = (word >> 16 & 0xFFFFFFULL) | (word >> 8 & 0x00FFFFFF00000000ULL)
         word = (word & 0x00000FFF00000FFFULL) | (word << 4 & 0x0FFF00000FFF0000ULL)
@@ -357,14 +406,41 @@ cdef double _tau(double x) noexcept nogil:
             return z / 3
 
 
+# Counts the registers of each value. Each byte of a word has its own counters, so that no addition waits for the last one.
+cdef void _count_values(const uint8_t *registers, int *found) noexcept nogil:
+    cdef int lanes[8][HLL_RANKS]
+    cdef const uint8_t *at
+    cdef uint64_t word
+    cdef int group, lane, value, zero_groups = 0
+    memset(lanes, 0, sizeof(lanes))
+    for group in range(HLL_REGISTERS // 8):
+        at = registers + 8 * group
+        memcpy(&word, at, 8)
+        if word == 0:
+            zero_groups += 1
+            continue
+        lanes[0][at[0]] += 1
+        lanes[1][at[1]] += 1
+        lanes[2][at[2]] += 1
+        lanes[3][at[3]] += 1
+        lanes[4][at[4]] += 1
+        lanes[5][at[5]] += 1
+        lanes[6][at[6]] += 1
+        lanes[7][at[7]] += 1
+
+    memset(found, 0, HLL_RANKS * sizeof(int))
+    found[0] = 8 * zero_groups
+    for lane in range(8):
+        for value in range(HLL_RANKS):
+            found[value] += lanes[lane][value]
+
+
 cdef uint64_t hll_estimate(const uint8_t *registers) noexcept nogil:
     cdef int found[HLL_RANKS]
     cdef double m = HLL_REGISTERS
     cdef double z
     cdef int index
-    memset(found, 0, sizeof(found))
-    for index in range(HLL_REGISTERS):
-        found[registers[index] & HLL_REGISTER_MAX] += 1
+    _count_values(registers, found)
     z = m * _tau((m - found[RANK_BITS + 1]) / m)
     for index in range(RANK_BITS, 0, -1):
         z += found[index]

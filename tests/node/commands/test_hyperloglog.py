@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.engine.requests.reply import Failure, Status
-from tests.support.oracle import Ours, decoded
+from tests.support.oracle import Ours, Wire, compare, decoded, fresh
 
 
 def ask(ours: Ours, *words: bytes) -> object:
@@ -45,3 +45,12 @@ def test_a_sparse_sketch_longer_than_a_dense_one_can_be_changed(ours: Ours, runs
     assert ask(ours, *line.split()) in (1, Status(b"OK"))
     ask(ours, *line.replace(b"p", b"q").split())
     assert ask(ours, b"PFDEBUG", b"GETREG", b"p") == ask(ours, b"PFDEBUG", b"GETREG", b"q")
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize("count", [10, 300, 700, 1_400, 30_000])
+def test_sketches_of_every_density_have_the_bytes_of_redis(ours: Ours, theirs: Wire, count: int) -> None:
+    fresh(ours, theirs, 2)
+    adding = [[b"PFADD", key, *(b"%b%d" % (key, each) for each in range(count))] for key in (b"p", b"q")]
+    lines = "GET p|GET q|PFCOUNT p q|PFMERGE r p q|GET r|PFCOUNT r|PFMERGE s p|GET s"
+    compare(ours, theirs, [*adding, *(line.encode().split() for line in lines.split("|"))])
