@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from typing import TYPE_CHECKING
 
 from node.command_table import CommandSpec
 from node.commands.syntax import Argument, parse
-from node.engine.requests.reply import Reply, Status
+from node.engine.requests.reply import Constant, Reply, Status
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -17,7 +18,12 @@ def answer_help(session: Session, args: list[bytes]) -> Reply:
     """Handler of `X HELP` for every container X."""
     container = session.engine.registry.get(args[0].decode("ascii"))
     assert container is not None  # its subcommand is running right now
-    return [Status(line.encode()) for line in help_lines(container.spec)]
+    return _help_of(container.spec)
+
+
+@cache
+def _help_of(spec: CommandSpec) -> Constant:
+    return Constant(lambda: [Status(line.encode()) for line in help_lines(spec)])
 
 
 def help_row(family: Callable[..., CommandSpec], container: str, **facts: str) -> CommandSpec:
