@@ -166,11 +166,12 @@ cdef bint _free_cleared(Reclaim *reclaim, int64_t *budget_entries) noexcept nogi
     while budget_entries[0] > 0 and database.free_slot < SLOT_COUNT:
         table = &database.table[database.free_slot]
         budget_entries[0] -= 1
+        # Ask the group first: even reading a table that was never used is a page fault.
+        if database.free_slot % GROUP_SLOTS == 0 and database.group_count[database.free_slot // GROUP_SLOTS] == 0:
+            database.free_slot += GROUP_SLOTS
+            continue
         if table.root.count == 0 and table.root.bucket_count == 0:
-            if database.free_slot % GROUP_SLOTS == 0 and database.group_count[database.free_slot // GROUP_SLOTS] == 0:
-                database.free_slot += GROUP_SLOTS
-            else:
-                database.free_slot += 1
+            database.free_slot += 1
             continue
         found = table_gather(table, database.free_position, words, GATHER_MAX, &following)
         found = min(found, <uint32_t> GATHER_MAX)
