@@ -236,13 +236,18 @@ cdef int _add_operand(Session s, const Operand *operand, Results *results) excep
 # A single operand has no duplicates, so a table is needed only for two or more.
 cdef int _unite(Session s, Operand *operands, int count, Results *results) except -1:
     cdef int index, present = 0
+    cdef int64_t largest_count = 0
     if _open_intsets(operands, count):
         return _unite_numbers(s, operands, count, results)
 
     for index in range(count):
         present += operands[index].count > 0
+        largest_count = max(largest_count, operands[index].count)
     if results.members == NULL and present > 1:
         results.members = set_begin(s.keyspace)
+    if results.members != NULL:
+        members_reserve(&s.keyspace.store, results.members, largest_count)
+
     for index in range(count):
         _add_operand(s, &operands[index], results)
     return 0

@@ -34,7 +34,7 @@ from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
-from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
+from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_free, buf_reserve
 from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.structures.sorting cimport Sortable, key_of_double, sort_items
 
@@ -50,13 +50,37 @@ cdef enum:
     STORED_ITEM_BYTES = 2  # the overhead of one list element
 
 
+@cython.final
+cdef class _Pattern:
+    """The argument of BY or GET, such as `weight:*->field`."""
+
+    cdef bint is_element  # #
+    cdef bint has_star
+    cdef bytes before
+    cdef bytes behind
+    cdef bytes field  # empty: the value is a string
+    cdef Buf name  # of the key that was looked up last
+
+    def __cinit__(self, bytes text):
+        self.is_element = text == b"#"
+        self.before, star, self.behind = text.partition(b"*")
+        self.has_star = bool(star)
+
+        rest, _, self.field = self.behind.partition(b"->")
+        if self.field:
+            self.behind = rest
+
+    def __dealloc__(self):
+        buf_free(&self.name)
+
+
 cdef class _Sorting:
     """The parsed arguments."""
 
     cdef bint descending
     cdef bint alphabetic
     cdef bint unsorted  # BY a pattern without a star
-    cdef bytes by  # None: by the elements themselves
+    cdef _Pattern by  # None: by the elements themselves
     cdef list gets
     cdef int64_t limit_start
     cdef int64_t limit_count
@@ -111,16 +135,17 @@ cdef _Sorting _parse(Session s, bint may_store):
             asked.store_index = index + 1
             index += 1
         elif span_is(s.argv[index], "BY") and left >= 1:
-            asked.by = span_bytes(s.argv[index + 1])
+            text = span_bytes(s.argv[index + 1])
+            asked.by = _Pattern(text)
             # Like Redis, search for the star only up to the first zero byte.
-            if b"*" not in asked.by.partition(b"\0")[0]:
+            if b"*" not in text.partition(b"\0")[0]:
                 asked.unsorted = True
-            elif not _stays(s, asked.by):
+            elif not _stays(s, text):
                 s.reply_error(
                     "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may be in different slots."
                 )
                 return None
-            elif not _may_read(s, asked.by):
+            elif not _may_read(s, text):
                 s.reply_error("ERR BY option of SORT denied due to insufficient ACL permissions.")
                 return None
             index += 1
@@ -133,7 +158,7 @@ cdef _Sorting _parse(Session s, bint may_store):
             if not _may_read(s, span_bytes(s.argv[index + 1])):
                 s.reply_error("ERR GET option of SORT denied due to insufficient ACL permissions.")
                 return None
-            asked.gets.append(span_bytes(s.argv[index + 1]))
+            asked.gets.append(_Pattern(span_bytes(s.argv[index + 1])))
             index += 1
         else:
             s.reply_syntax_error()
@@ -143,26 +168,26 @@ cdef _Sorting _parse(Session s, bint may_store):
 
 
 # Substitutes the element into the pattern and returns the value of that key or field, or None.
-cdef bytes _look_up(Session s, bytes pattern, bytes element):
+cdef bytes _look_up(Session s, _Pattern pattern, Span element):
     cdef Key key
     cdef Entry *entry
     cdef Entry *copy
-    cdef bytes name, field = b""
-    checkpoint(4 * LOOKUP_WORK + len(pattern) + len(element))
-    if pattern == b"#":
-        return element
-    before, star, behind = pattern.partition(b"*")
-    if not star:
+    checkpoint(4 * LOOKUP_WORK + len(pattern.before) + element.len_bytes + len(pattern.behind) + len(pattern.field))
+    if pattern.is_element:
+        return span_bytes(element)
+    if not pattern.has_star:
         return None
-    rest, arrow, wanted = behind.partition(b"->")
-    if arrow and wanted:
-        field = wanted
-        behind = rest
-    name = before + element + behind
-    key = s.keyspace.locate(_span(name))
+
+    pattern.name.used_bytes = 0
+    buf_reserve(&pattern.name, 1)  # an empty name needs an address too
+    buf_append_span(&pattern.name, _span(pattern.before))
+    buf_append_span(&pattern.name, element)
+    buf_append_span(&pattern.name, _span(pattern.behind))
+
+    key = s.keyspace.locate(span_of(pattern.name.data, pattern.name.used_bytes))
     entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
     try:
-        return None if entry == NULL else _value_of(s, entry, field)
+        return None if entry == NULL else _value_of(s, entry, pattern.field)
     finally:
         if copy != NULL:
             s.keyspace.free_copy(copy)
@@ -245,7 +270,7 @@ cdef class _Rows:
             if asked.unsorted:
                 number = element.score
             elif asked.by is not None:
-                weight = _look_up(s, asked.by, span_bytes(text))
+                weight = _look_up(s, asked.by, text)
                 if asked.alphabetic:
                     number = weight is not None
                     self._keep(_span(weight or b""))
@@ -355,11 +380,10 @@ cdef int _sort_generic(Session s, bint may_store) except -1:
         return 0
     if asked.store_index == 0:
         s.reply_array((end - start) * len(asked.gets))
-    values = []
+    cdef list values = [], patterns = asked.gets or [_Pattern(b"#")]
     for index in range(start, end):
-        element = span_bytes(rows.element(index))
-        for pattern in asked.gets or (b"#",):
-            value = _look_up(s, pattern, element)
+        for pattern in patterns:
+            value = _look_up(s, pattern, rows.element(index))
             if asked.store_index > 0:
                 values.append(value)
                 stored_bytes += STORED_ITEM_BYTES + (0 if value is None else len(value))

@@ -246,7 +246,7 @@ cdef int edit_cut(Keyspace keyspace, Editor *editor, int64_t rank, int64_t count
     cdef Zset *rest
     if count == 0:
         return 0
-    if count == edit_count(editor):
+    if editor.large != NULL and count == edit_count(editor):
         return _remove_key(keyspace, editor)  # a large set is freed in the background
     if editor.large != NULL and count > CUT_IN_PLACE_MAX and count > 2 * (edit_count(editor) - count):
         # Few members remain, so copy them into a new set. The old set is freed in the background.
@@ -259,7 +259,7 @@ cdef int edit_cut(Keyspace keyspace, Editor *editor, int64_t rank, int64_t count
         return 0
     run = entry_run(editor.entry)
     first = run_at(run, <Py_ssize_t> rank * 2)
-    behind = run_at(run, <Py_ssize_t> (rank + count) * 2)
+    behind = run_at(span_of(first, run.at + run.len_bytes - first), <Py_ssize_t> count * 2)
     if behind == NULL:
         behind = run.at + run.len_bytes
     return _cut_run(keyspace, editor, first - run.at, behind - first)

@@ -18,10 +18,10 @@ from node.engine.commands.zset_edit cimport Editor, edit_at, edit_close, edit_co
 cdef int _pop_members(Session s, Editor *editor, bint highest, int64_t count, bint nested) except -1:
     cdef Sorted zset
     cdef Walk walk
-    cdef int64_t total = edit_count(editor), _left
-    count = min(count, total)
+    cdef int64_t _left
     sorted_open(&zset, editor.entry)
-    walk_begin(&walk, &zset, total - 1 if highest else 0, highest)
+    count = min(count, zset.count)
+    walk_begin(&walk, &zset, zset.count - 1 if highest else 0, highest)
     for _left in range(count):
         walk_next(&walk)
         if nested:
@@ -29,7 +29,7 @@ cdef int _pop_members(Session s, Editor *editor, bint highest, int64_t count, bi
         s.reply_bulk(walk.member)
         s.reply_double(walk.score)
     try:
-        edit_cut(s.keyspace, editor, total - count if highest else 0, count)
+        edit_cut(s.keyspace, editor, zset.count - count if highest else 0, count)
     finally:
         edit_close(s.keyspace, editor)
     return s.changed(count)
@@ -46,7 +46,8 @@ cdef int _pop(Session s, bint highest) except -1:
     nested = s.argc == 3 and s.resp >= 3
     if not edit_at(s, 1, &editor):
         return 0
-    count = min(count, edit_count(&editor))
+    if count > 1 or editor.entry == NULL:  # a run would be counted, and none is empty
+        count = min(count, edit_count(&editor))
     s.reply_array(count if nested else count * 2)
     if count == 0:
         return 0

@@ -38,6 +38,7 @@ from node.engine.structures.members cimport (
     members_new,
     members_put,
     members_remove,
+    members_reserve,
     members_set_expiry,
     members_walk,
 )
@@ -171,6 +172,7 @@ cdef Entry *hash_make_large(Keyspace keyspace, int database, Key *key, Entry *en
         return entry
     members = _new_members(keyspace)
     try:
+        members_reserve(&keyspace.store, members, hash_count(keyspace, entry))
         fields_begin(entry, &fields)
         while fields_next(keyspace, &fields, &name, &value):
             checkpoint_quietly(LOOKUP_WORK + name.len_bytes + value.len_bytes)

@@ -60,6 +60,14 @@ cdef inline uint32_t _buckets_for(uint32_t count) noexcept nogil:
     return (count * 10 + 48) // 49
 
 
+# The next larger size of a segment.
+cdef inline uint32_t _grown(uint32_t bucket_count) noexcept nogil:
+    cdef uint32_t more = bucket_count + (bucket_count * 3 // 8 if bucket_count > 2 else 1)
+    if more > SEGMENT_BUCKETS_MAX * 3 // 4 and bucket_count < SEGMENT_BUCKETS_MAX:
+        return SEGMENT_BUCKETS_MAX  # go straight to the maximum, to avoid a small last step
+    return more
+
+
 cdef inline uint64_t _line_bytes(Segment *segment) noexcept nogil:
     if segment.bucket_count == 0:
         return 0
@@ -273,6 +281,15 @@ cdef void _collapse(Store *store, Table *table) noexcept nogil:
     table.used_bytes += _line_bytes(&table.root)
 
 
+# Takes the size at which growth would arrive, without the steps.
+cdef void _reserve_root(Store *store, Table *table, uint32_t count) noexcept nogil:
+    cdef uint32_t bucket_count = 0
+    while count > max(_capacity(bucket_count), <uint32_t> 1):
+        bucket_count = _grown(bucket_count)
+    if bucket_count > 0:
+        _resize(store, table, &table.root, bucket_count)
+
+
 cdef void table_reserve(Store *store, Table *table, uint32_t count) noexcept nogil:
     cdef int depth = 0
     cdef uint32_t place, bucket_count = SEGMENT_BUCKETS_MIN
@@ -280,6 +297,7 @@ cdef void table_reserve(Store *store, Table *table, uint32_t count) noexcept nog
     while count >> depth > _capacity(SEGMENT_BUCKETS_MAX) and depth < DEPTH_MAX:
         depth += 1
     if depth == 0:
+        _reserve_root(store, table, count)
         return
     if count >> depth > _capacity(SEGMENT_BUCKETS_MIN):  # use one of the two sizes that growth produces, because they fill an arena
         bucket_count = SEGMENT_BUCKETS_MAX
@@ -312,9 +330,7 @@ cdef uint64_t *table_insert(Store *store, Table *table, uint64_t hash, Entry *en
         return <uint64_t *> &segment.line
     bucket_count = segment.bucket_count
     if segment.count + 1 > _capacity(bucket_count):
-        more = bucket_count + (bucket_count * 3 // 8 if bucket_count > 2 else 1)
-        if more > SEGMENT_BUCKETS_MAX * 3 // 4 and bucket_count < SEGMENT_BUCKETS_MAX:
-            more = SEGMENT_BUCKETS_MAX  # go straight to the maximum, to avoid a small last step
+        more = _grown(bucket_count)
         if more > SEGMENT_BUCKETS_MAX and segment.depth < DEPTH_MAX:
             if not _split(store, table, segment, hash):
                 return NULL

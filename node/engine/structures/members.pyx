@@ -59,6 +59,7 @@ from node.engine.structures.salt cimport salted
 
 cdef enum:
     LOOKUP_NS = 150
+    PREFETCHED_BYTES_MIN = 1 << 20  # a smaller collection stays in the processor's cache, and hashing twice costs more
 
 
 cdef Members *members_new(Store *store, int type, size_t struct_bytes) noexcept nogil:
@@ -95,6 +96,9 @@ cdef void members_prefetch(Store *store, Members *members, Entry **named, uint32
     cdef uint64_t hashes[GATHER_MAX]
     cdef uint64_t *word
     cdef uint32_t index
+    if members.head.used_bytes < PREFETCHED_BYTES_MIN:
+        return
+
     for index in range(count):
         hashes[index] = hash_span(&own.hash_key, entry_key(named[index]))
         table_prefetch(&members.table, hashes[index])

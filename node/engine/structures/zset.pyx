@@ -18,6 +18,7 @@ Ranges of scores and of texts become ranges of ranks first, two descents of the 
 by rank.
 """
 
+from libc.math cimport INFINITY
 from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp
@@ -297,6 +298,7 @@ cdef Zset *zset_from_run(Store *store, Span run) except NULL:
     if zset == NULL:
         raise MemoryError("no memory for a sorted set")
     try:
+        members_reserve(store, &zset.members, run_count(run) // 2)
         while at != end:
             checkpoint_quietly(LOOKUP_WORK)
             at = run_next(at, end, &member)
@@ -531,7 +533,7 @@ cdef void sorted_between_scores(
 ) noexcept nogil:
     if zset.large == NULL:
         first[0] = _run_rank(zset.run, low, low_open)
-        behind[0] = _run_rank(zset.run, high, not high_open)
+        behind[0] = zset.count if high == INFINITY and not high_open else _run_rank(zset.run, high, not high_open)
     else:
         first[0] = <int64_t> ordered_rank(&zset.large.order, _order_scores, &low, low_open)
         behind[0] = <int64_t> ordered_rank(&zset.large.order, _order_scores, &high, not high_open)
