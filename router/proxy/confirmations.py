@@ -24,14 +24,16 @@ from router.proxy.dedicated_connections import send_and_watch, shortened
 from router.proxy.fan_out import fewest
 from router.proxy.node_connections import BROKEN, LoginRefused
 from router.proxy.retries import POLL_INTERVAL_S, REFUSALS, gather
-from router.proxy.unconfirmed_writes import NOTHING, Demand, UnconfirmedWrites, Writes, groups_of
+from router.proxy.unconfirmed_writes import NOTHING, Demand, UnconfirmedWrites, groups_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from client.topology import Address
     from gossip.topology import Topology
     from node.engine.proxy.backends import Backend
     from node.engine.proxy.forwarding import Client
+    from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
     from router.proxy.request import Request
 
@@ -62,6 +64,41 @@ class Answer(NamedTuple):
     moves: tuple[tuple[int, str], ...] = ()
 
 
+class _Count:
+    """One WAIT or WAITAOF, over all its attempts.
+
+    Attributes:
+        groups: the slots whose shards are asked.
+        answers: by shard.
+        limit: the client's timeout and the router's together, for a frozen primary.
+        attempts: the router's timeout, for one that refuses.
+        stop: breaks off the attempts under way.
+    """
+
+    def __init__(self, request: Request, timeout_ms: int) -> None:
+        client, links, _, words = request
+        self.request = request
+        self.demand = _demand_of(words[1:-1])
+        self._record = _writes_of(client)
+        self.writes = self._record.lacking(self.demand)
+        self.groups = self.writes.groups or self._record.groups or ALL_GROUPS
+        self.answers: dict[str, Answer] = {}
+
+        self.wait = client.begin_wait(words)
+        self.begun_s = trio.current_time()
+        self.limit = Attempts(links, (_number(words[-1]) or inf) + timeout_ms)
+        self.attempts = Attempts(links, timeout_ms)
+        self.stop: Callable[[], None] = lambda: None
+
+    def conclude(self) -> bytes:
+        """The lowest count among the answers. If it meets the demand, the client's writes are confirmed."""
+        reply = fewest([each.reply for each in self.answers.values()])
+        counts = [line[1:] for line in reply.split(b"\r\n") if line.startswith(b":")]
+        if _demand_of(counts).covers(self.demand):
+            self._record.confirm(self.demand)
+        return reply
+
+
 class Confirmations:
     """
     Args:
@@ -77,7 +114,7 @@ class Confirmations:
         self._timeout_ms = timeout_ms
         self._topology: Topology | None = None
         self._owned: dict[str, int] = {}  # the slots of each shard
-        self._waits: dict[trio.CancelScope, tuple[Writes, Attempts]] = {}
+        self._counts: dict[Session, _Count] = {}
 
     def apply_topology(self, topology: Topology) -> None:
         """Notes the failures. Call it before any write takes the new routes."""
@@ -93,100 +130,152 @@ class Confirmations:
                 continue
             for client in self._clients():
                 _writes_of(client).note_failure(shard_id, owned_before[shard_id] | self._owned[shard_id])
-        for scope, (writes, _) in self._waits.items():
-            if writes.is_doubtful:
-                scope.cancel()
+        for count in list(self._counts.values()):
+            if count.writes.is_doubtful:
+                count.stop()
 
     def end_overdue(self) -> None:
         """Ends the waits that are late by the router's timeout. Call it every second."""
-        for scope, (_, limit) in self._waits.items():
-            if not limit.left_s:
-                scope.cancel()
+        for count in list(self._counts.values()):
+            if not count.limit.left_s:
+                count.stop()
+
+    def try_count(self, request: Request) -> bool:
+        """Makes the first attempt without a task, if each shard has an idle connection. Returns whether it did.
+
+        Unless the replies settle it, `count_copies` goes on from them.
+        """
+        client, links, _, words = request
+        if self._topology is None or client.leaves or client.lead is not None:
+            return False
+
+        count = self._counts[client] = _Count(request, self._timeout_ms())
+        shard_ids = self._unasked(count)
+        addresses = [self._address_of(each) for each in shard_ids]
+        backends = [] if count.writes.is_doubtful else links.spares.borrow_idle(addresses)
+        if not backends:
+            del self._counts[client]
+            return False
+
+        count.wait.backends.extend(backends)
+        count.stop = partial(self._close_all, count)
+        client.on_resume = partial(self._abandon, count)
+        question = ASK_EPOCH + encode_command(*words)
+        for shard_id, backend in zip(shard_ids, backends, strict=True):
+            backend.ask(question, partial(self._on_first_reply, count, shard_id, backend, []), 2, client.id)
+        return True
+
+    def _close_all(self, count: _Count) -> None:
+        for backend in list(count.wait.backends):
+            self._pump.close(backend, "its wait has ended")
+
+    def _abandon(self, count: _Count, client: Session) -> None:
+        """The client has disconnected during the first attempt."""
+        self._counts.pop(client, None)
+        self._close_all(count)
+
+    def _on_first_reply(
+        self, count: _Count, shard_id: str, backend: Backend, replies: list[bytes], reply: bytes
+    ) -> None:
+        client, links, name, words = count.request
+        replies.append(reply)
+        if len(replies) < 2:
+            return
+
+        self._take_replies(count, shard_id, backend, replies, count.begun_s)
+        if count.wait.backends or self._counts.get(client) is not count:
+            return
+
+        has_error = any(each.reply.startswith(b"-") for each in count.answers.values())
+        if self._unasked(count) or count.writes.is_doubtful or has_error:
+            links.pool.on_failed_attempt(client, name, words)
+        else:
+            del self._counts[client]
+            client.finish(count.conclude())
 
     async def count_copies(self, request: Request) -> bytes:
         """The encoded reply to WAIT or WAITAOF. Raises Doubtful."""
-        client, links, _, words = request
-        demand = _demand_of(words[1:-1])
-        record = _writes_of(client)
-        writes = record.lacking(demand)
-        reply = UNCOUNTED
-        client.begin_wait(words)
-        limit_ms = (_number(words[-1]) or inf) + self._timeout_ms()  # for a frozen primary
-        with trio.CancelScope() as scope:
-            self._waits[scope] = writes, Attempts(links, limit_ms)
-            try:
-                reply = await self._ask_holders(request, writes, writes.groups or record.groups or ALL_GROUPS)
-            finally:
-                del self._waits[scope]
-        if writes.is_doubtful:
-            return _without_copies(words, demand)
-        counts = [line[1:] for line in reply.split(b"\r\n") if line.startswith(b":")]
-        if _demand_of(counts).covers(demand):
-            record.confirm(demand)
-        return reply
+        client = request.client
+        count = self._counts.get(client) or _Count(request, self._timeout_ms())
+        self._counts[client] = count
+        is_counted = False
+        try:
+            with trio.CancelScope() as scope:
+                count.stop = scope.cancel
+                is_counted = bool(count.limit.left_s) and await self._ask_holders(count)
+        finally:
+            self._counts.pop(client, None)
 
-    async def _ask_holders(self, request: Request, writes: Writes, groups: int) -> bytes:
-        """The lowest count among the shards that have keys of these slots."""
-        attempts = Attempts(request.links, self._timeout_ms())
-        begun_s = trio.current_time()
-        answers: dict[str, Answer] = {}
-        while (missing := self._unasked(writes, groups, answers)) and not writes.is_doubtful:
-            got = await gather([partial(self._ask, request, each, begun_s, attempts) for each in missing])
-            answers |= {each: answer for each, answer in zip(missing, got, strict=True) if answer}
-            if not all(got) and not await attempts.again():
-                return UNCOUNTED
-        return fewest([each.reply for each in answers.values()]) if answers else UNCOUNTED
+        if count.writes.is_doubtful:
+            return _without_copies(request.words, count.demand)
+        return count.conclude() if is_counted else UNCOUNTED
 
-    def _unasked(self, writes: Writes, groups: int, answers: dict[str, Answer]) -> list[str]:
-        """The shards that have keys of these slots, and have not answered. Tells `writes` of them all."""
+    async def _ask_holders(self, count: _Count) -> bool:
+        """Asks the shards that have the client's writes. Returns whether all have answered."""
+        while (missing := self._unasked(count)) and not count.writes.is_doubtful:
+            await gather([partial(self._ask, count, each) for each in missing])
+            if not count.answers.keys() >= set(missing) and not await count.attempts.again():
+                return False
+        return bool(count.answers)
+
+    def _unasked(self, count: _Count) -> list[str]:
+        """The shards that have keys of the count's slots, and have not answered. Tells its writes of them all."""
         held = dict(self._owned)
-        for answer in answers.values():
+        for answer in count.answers.values():
             for slot, target in answer.moves:
                 held[target] = held.get(target, 0) | groups_of([(slot, slot)])
+
         for shard_id, slots in held.items():
-            writes.note_holder(shard_id, slots)
-        return [each for each, slots in held.items() if slots & groups and each not in answers]
+            count.writes.note_holder(shard_id, slots)
+        return [each for each, slots in held.items() if slots & count.groups and each not in count.answers]
 
-    async def _ask(
-        self, request: Request, shard_id: str, begun_s: float, attempts: Attempts
-    ) -> Answer | None:
-        """One attempt at the shard's primary. None: it must be asked again."""
-        client, links, _, words = request
+    def _address_of(self, shard_id: str) -> Address | None:
         primary = None if self._topology is None else self._topology.primary_of(shard_id)
+        return None if primary is None else member_address(primary)
+
+    async def _ask(self, count: _Count, shard_id: str) -> None:
+        """One attempt at the shard's primary. CLIENT UNBLOCK and the client's close break it off."""
+        client, links, _, words = count.request
+        address = self._address_of(shard_id)
         try:
-            backend = None if primary is None else await links.borrow(member_address(primary))
+            backend = None if address is None else await links.borrow(address)
         except LoginRefused as error:
-            return Answer(error.reply)
+            count.answers[shard_id] = Answer(error.reply)
+            return
         if backend is None:
-            return None
-        wait = client.node_wait
-        sent_s = trio.current_time()
-        if wait is None or wait.unblocked_with_error:
+            return
+
+        if client.node_wait is None or count.wait.unblocked_with_error:
             links.give_back(backend)
-            return Answer(b"-%b\r\n" % UNBLOCKED.text)
-        words = shortened(words, inf if _is_stopped(client) else sent_s - begun_s)
-        standing, reply = await self._send(request, backend, words)
-        if trio.current_time() - sent_s > POLL_INTERVAL_S and standing not in BROKEN:  # it was let wait
-            attempts.restart()
-        if reply in BROKEN or reply.startswith((*REFUSALS, *NOT_PRIMARY)):
-            return None
-        return self._judge(shard_id, standing, reply)
+            count.answers[shard_id] = Answer(b"-%b\r\n" % UNBLOCKED.text)
+            return
 
-    async def _send(self, request: Request, backend: Backend, words: list[bytes]) -> list[bytes]:
-        """The replies to ASK_EPOCH and to the command. CLIENT UNBLOCK and the client's close break it off."""
-        client, links, _, _ = request
-        wait = client.node_wait
-        assert wait is not None
-        wait.backends.append(backend)
+        sent_s = trio.current_time()
+        words = shortened(words, inf if _is_stopped(client) else sent_s - count.begun_s)
+        count.wait.backends.append(backend)
         replies = await send_and_watch(self._pump, links, backend, ASK_EPOCH + encode_command(*words), 2)
-        wait.backends.remove(backend)
+        self._take_replies(count, shard_id, backend, replies, sent_s)
 
-        has_lost_primary = replies[-1] in BROKEN or replies[-1].startswith(NOT_PRIMARY)
+    def _take_replies(
+        self, count: _Count, shard_id: str, backend: Backend, replies: list[bytes], sent_s: float
+    ) -> None:
+        """Ends one attempt with its replies to ASK_EPOCH and to the command. Records an answer if it has one."""
+        client, links, _, _ = count.request
+        standing, reply = replies
+        has_lost_primary = reply in BROKEN or reply.startswith(NOT_PRIMARY)
+
+        count.wait.backends.remove(backend)
         if _is_stopped(client) or has_lost_primary:
             self._pump.close(backend, "its wait has ended")
         else:
             links.give_back(backend)
-        return replies
+
+        if trio.current_time() - sent_s > POLL_INTERVAL_S and standing not in BROKEN:  # it was let wait
+            count.attempts.restart()
+        if has_lost_primary or reply.startswith(REFUSALS):
+            return
+        if answer := self._judge(shard_id, standing, reply):
+            count.answers[shard_id] = answer
 
     def _judge(self, shard_id: str, standing: bytes, reply: bytes) -> Answer | None:
         """None if the node does not lead in the epoch that we know, or knows of later slot moves."""

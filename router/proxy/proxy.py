@@ -549,8 +549,12 @@ class Proxy:
         elif name in CHANGES:
             self.states.changes.begin(client, hears_writes=any(word.lower() == b"bcast" for word in words))
             self._begin_task(self._change_state, client, name, words)
-        else:
+        elif not self._try_count(client, name, words):
             self._begin_task(self._answer, client, name, words)
+
+    def _try_count(self, client: Client, name: str, words: list[bytes]) -> bool:
+        is_wait = RULES[name] == "written_shards"
+        return is_wait and self._confirmations.try_count(Request(client, self.states.of(client), name, words))
 
     def _is_own(self, client: Client, name: str) -> bool:
         """Whether the router's own handler knows the whole answer."""

@@ -7,7 +7,7 @@ grows old and is closed. The compiled path takes from the same lists (Pool.idle)
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -88,6 +88,17 @@ class SpareConnections:
         if backend is not None:
             self._untimed.add(backend)
         return backend
+
+    def borrow_idle(self, addresses: Sequence[Address | None]) -> list[Backend]:
+        """Like `borrow` for each of these nodes, if all have an idle connection. Otherwise it lends none."""
+        backends = [backend for each in addresses if (backend := self._take(each)) is not None]
+        if len(backends) == len(addresses):
+            self._untimed.update(backends)
+            return backends
+
+        for backend in backends:
+            self.give_back(backend)
+        return []
 
     async def borrow_for(self, slot: int, attempts: Attempts) -> Backend | None:
         """Lends a connection to the node of the next attempt, with retries. None after the timeout."""

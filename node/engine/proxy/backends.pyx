@@ -175,7 +175,9 @@ cdef class Backend(Session):
             requests.len_bytes = 0
         return 0
 
-    cdef int put_led(self, Requester who, uint64_t number, Span request, Py_ssize_t lead_count, Value *value, Py_ssize_t value_at) except -1:
+    cdef int put_led(
+        self, Requester who, uint64_t number, Span request, Py_ssize_t lead_count, Value *value, Py_ssize_t value_at
+    ) except -1:
         while self.next - self.first + <uint64_t> lead_count >= self.room:
             self._grow()
         self.put(None, 0, False, request, value, value_at)
