@@ -149,9 +149,7 @@ INTERNAL_FLAGS: Final = frozenset(
         "members_only",  # members send it to each other; it is `admin` or in the category `dangerous`
         "wraps_request",  # it needs a login but no permission, because the request inside it is admitted
         "on_router",  # it has no keys and a router runs it itself
-        # The proxy answers it without waiting for the client's earlier requests. Neither changes the other's
-        # reply, and it replies at once.
-        "overtakes",
+        "overtakes",  # the proxy answers it without waiting for earlier writes, which cannot change its reply
         "while_halted",  # it touches no data, so it runs while another client's long request is halted
         "while_subscribed",  # a RESP2 subscriber may send it
         "while_paused",  # no pause holds it

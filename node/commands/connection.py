@@ -273,6 +273,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"keeps_replies"] = 1  # and its CAUGHT, and a token in LENT
         greeting[b"fences_messages"] = 1  # so a message may follow a write that is not answered yet
         greeting[b"fences_transactions"] = 1  # so a request may follow a transaction that is not answered yet
+        greeting[b"selects"] = 1  # it knows ROUTER-SELECT
         greeting[b"tracks_names"] = 1  # so a tracked connection may change its database
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py

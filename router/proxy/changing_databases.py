@@ -47,7 +47,9 @@ class ChangingDatabases:
         if numbers == self._numbers:
             return
         self._numbers = numbers
-        clients = (each for each in self._states.clients() if each.database_number in numbers)
+        clients = (
+            each for each in self._states.clients() if each.database_number in numbers or each.is_carried
+        )
         self._busy = {each: each.command_count for each in clients if each.has_request_under_way}
         held = self._held
         self._held = {}
@@ -58,7 +60,8 @@ class ChangingDatabases:
 
     def pending(self, change: KindChange | None) -> str:
         """Why the change must wait for this router; '' if it need not. None: it is one of empty databases."""
-        bound = list(filter(self._is_bound, self._busy))
+        waiting = (each for each, command_count in self._busy.items() if each.command_count == command_count)
+        bound = list(filter(self._is_bound, waiting))
         count = len(bound)
         blocked_count = sum(each.node_wait is not None for each in bound)
         if change is None:  # one of the others may have asked for it

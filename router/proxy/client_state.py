@@ -21,6 +21,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from client.resp import encode_command
 from node.commands.arguments import shown
 from node.context import process_with
 from node.engine.proxy.forwarding import Client, uses_proxy
@@ -173,6 +174,15 @@ class ClientStates:
         """The identity after SELECT of this database."""
         return replace(identity, database=number, whole=number not in self.layout_of(identity).spread)
 
+    def links_in(self, client: Client, number: int) -> NodeConnections:
+        """The node connections that the client has used in this database."""
+        links = self.of(client)
+        return (
+            links
+            if number == client.database_number
+            else self.links_for(self.in_database(links.identity, number))
+        )
+
     def join(self, client: Client, identity: Identity) -> None:
         """Gives a new client its node connections."""
         self.review_logins()
@@ -282,6 +292,8 @@ class ClientStates:
         users = defaultdict(list)
         for client in self.clients():
             users[client.pool].append(client)
+            if client.is_carried and client.carrier is not client.pool:
+                users[client.carrier].append(client)
         for client, used in self._subscribers.items():
             for shared in used:
                 users[shared.links.pool].append(client)
@@ -546,4 +558,7 @@ def _describe(pool: Pool, identity: Identity) -> None:
     pool.leads = client_tracking.leads_of(identity)
     pool.uses_hot = identity.may_read_stale
     pool.database = 0 if identity.whole else identity.database
+    pool.selection = encode_command(
+        "ROUTER-SELECT", identity.database, "WHOLE" if identity.whole else "SPREAD"
+    )
     pool.prefix = prefix_of(identity.database) if identity.whole else b""

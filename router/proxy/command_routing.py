@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 # As in pipeline.pxd.
 OWN, ONE, VALUES, SUM, PAIRS, IN_PYTHON, MERGED, SCRIPT, REFUSED = range(9)
-AHEAD, EXEC, WATCH, BLOCKING, SELECT, CACHING = range(9, 15)
+AHEAD, EXEC, WATCH, BLOCKING, SELECT, CACHING, AFTER_WRITES = range(9, 16)
 
 # The compiled path hands the commands of all other rules to Python (`Proxy._ways`).
 ROUTINGS: Final[dict[ProxyRule, int]] = {
@@ -34,6 +34,11 @@ ROUTINGS: Final[dict[ProxyRule, int]] = {
     "split_in_python": MERGED,
     "merge_in_python": MERGED,
 }
+
+# With one of these flags, a command of the router could affect the client's earlier reads, or their replies.
+CHANGES_SOMETHING: Final = frozenset(
+    {"admin", "write", "changes_connection", "acts_on_router", "not_queued", "wraps_request"}
+)
 
 
 def rule_of(spec: CommandSpec) -> ProxyRule | None:
@@ -54,9 +59,11 @@ def rule_of(spec: CommandSpec) -> ProxyRule | None:
 def routing_of(spec: CommandSpec) -> int:
     """What the compiled path does with a command."""
     rule = rule_of(spec)
-    if rule is None:
-        return AHEAD if "overtakes" in spec.internal_flags else OWN
-    return ROUTINGS.get(rule, IN_PYTHON)
+    if rule is not None:
+        return ROUTINGS.get(rule, IN_PYTHON)
+    if "overtakes" in spec.internal_flags:
+        return AHEAD
+    return AFTER_WRITES if CHANGES_SOMETHING.isdisjoint((*spec.flags, *spec.internal_flags)) else OWN
 
 
 def routings_of(registry: Registry, specs: Iterable[CommandSpec]) -> bytes:
@@ -66,7 +73,7 @@ def routings_of(registry: Registry, specs: Iterable[CommandSpec]) -> bytes:
         for spec in (parent, *parent.subcommands):
             command = registry.get(spec.name)
             routing = routing_of(spec)
-            is_served = routing != OWN or stays(parent) or "on_router" in spec.internal_flags
+            is_served = rule_of(spec) is not None or stays(parent) or "on_router" in spec.internal_flags
             if command is not None:
                 numbers[command.number] = routing if is_served else REFUSED
     routings = bytearray(max(numbers, default=0) + 1)

@@ -69,6 +69,7 @@ class _Count:
 
     Attributes:
         groups: the slots whose shards are asked.
+        asked: the shards of the last attempt.
         answers: by shard.
         limit: the client's timeout and the router's together, for a frozen primary.
         attempts: the router's timeout, for one that refuses.
@@ -82,6 +83,7 @@ class _Count:
         self._record = _writes_of(client)
         self.writes = self._record.lacking(self.demand)
         self.groups = self.writes.groups or self._record.groups or ALL_GROUPS
+        self.asked: list[str] = []
         self.answers: dict[str, Answer] = {}
 
         self.wait = client.begin_wait(words)
@@ -141,7 +143,7 @@ class Confirmations:
                 count.stop()
 
     def try_count(self, request: Request) -> bool:
-        """Makes the first attempt without a task, if each shard has an idle connection. Returns whether it did.
+        """Makes the first attempt without a task. Returns False unless each shard has an idle connection.
 
         Unless the replies settle it, `count_copies` goes on from them.
         """
@@ -150,8 +152,8 @@ class Confirmations:
             return False
 
         count = self._counts[client] = _Count(request, self._timeout_ms())
-        shard_ids = self._unasked(count)
-        addresses = [self._address_of(each) for each in shard_ids]
+        count.asked = self._unasked(count)
+        addresses = [self._address_of(each) for each in count.asked]
         backends = [] if count.writes.is_doubtful else links.spares.borrow_idle(addresses)
         if not backends:
             del self._counts[client]
@@ -161,7 +163,7 @@ class Confirmations:
         count.stop = partial(self._close_all, count)
         client.on_resume = partial(self._abandon, count)
         question = ASK_EPOCH + encode_command(*words)
-        for shard_id, backend in zip(shard_ids, backends, strict=True):
+        for shard_id, backend in zip(count.asked, backends, strict=True):
             backend.ask(question, partial(self._on_first_reply, count, shard_id, backend, []), 2, client.id)
         return True
 
@@ -202,7 +204,8 @@ class Confirmations:
         try:
             with trio.CancelScope() as scope:
                 count.stop = scope.cancel
-                is_counted = bool(count.limit.left_s) and await self._ask_holders(count)
+                if count.limit.left_s and not count.writes.is_doubtful:
+                    is_counted = await self._ask_holders(count)
         finally:
             self._counts.pop(client, None)
 
@@ -212,14 +215,15 @@ class Confirmations:
 
     async def _ask_holders(self, count: _Count) -> bool:
         """Asks the shards that have the client's writes. Returns whether all have answered."""
-        while (missing := self._unasked(count)) and not count.writes.is_doubtful:
-            await gather([partial(self._ask, count, each) for each in missing])
-            if not count.answers.keys() >= set(missing) and not await count.attempts.again():
-                return False
-        return bool(count.answers)
+        while count.answers.keys() >= set(count.asked) or await count.attempts.again():
+            count.asked = self._unasked(count)
+            if not count.asked or count.writes.is_doubtful:
+                return bool(count.answers)
+            await gather([partial(self._ask, count, each) for each in count.asked])
+        return False
 
     def _unasked(self, count: _Count) -> list[str]:
-        """The shards that have keys of the count's slots, and have not answered. Tells its writes of them all."""
+        """The shards that have keys of its slots, and have not answered. Tells its writes of them all."""
         held = dict(self._owned)
         for answer in count.answers.values():
             for slot, target in answer.moves:
@@ -259,7 +263,7 @@ class Confirmations:
     def _take_replies(
         self, count: _Count, shard_id: str, backend: Backend, replies: list[bytes], sent_s: float
     ) -> None:
-        """Ends one attempt with its replies to ASK_EPOCH and to the command. Records an answer if it has one."""
+        """Ends one attempt, given the replies to ASK_EPOCH and to the command, and records its answer."""
         client, links, _, _ = count.request
         standing, reply = replies
         has_lost_primary = reply in BROKEN or reply.startswith(NOT_PRIMARY)

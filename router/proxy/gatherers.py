@@ -16,6 +16,7 @@ from node.engine.proxy.forwarding import Client
 from router.dump.commands import DumpCommands
 from router.proxy import all_keys, fan_out, slot_commands
 from router.proxy.batches import Batches
+from router.proxy.command_routing import rule_of
 from router.proxy.scripts import Scripts
 from router.proxy.server_config import gather_config
 
@@ -44,10 +45,11 @@ def gatherers(scripts: Scripts, batches: Batches, dump: DumpCommands | None) -> 
 
 
 def _by_row(spec: CommandSpec) -> Gatherer | None:
-    if spec.fan_out is None or spec.fan_out not in JOINS_OF_READS or "admin" in spec.flags:
+    name = spec.fan_out or "any_primary"
+    if rule_of(spec) != "all_primaries" or name not in JOINS_OF_READS or "admin" in spec.flags:
         return None
 
-    join = fan_out.JOINS[spec.fan_out]
+    join = fan_out.JOINS[name]
     if join is None:
         return _ask_any
     return partial(all_keys.gather if "keyspace" in spec.categories else _ask_all, join)

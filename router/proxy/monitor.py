@@ -47,7 +47,8 @@ def _is_answered_by_router(spec: CommandSpec) -> bool:
 ANSWERED_BY_ROUTER: Final = {
     name: spec
     for name, spec in commands_by_name().items()
-    if _is_answered_by_router(spec) and "admin" not in spec.flags and name != "discard"  # it goes with MULTI
+    if _is_answered_by_router(spec) and "admin" not in spec.flags
+    if name not in ("multi", "discard")  # a node shows MULTI with its transaction, and DISCARD goes with it
 }
 
 

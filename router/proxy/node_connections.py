@@ -66,6 +66,7 @@ SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all cli
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
 FENCES_MESSAGES_FIELD: Final = b"$15\r\nfences_messages\r\n:1\r\n"
 FENCES_TRANSACTIONS_FIELD: Final = b"$19\r\nfences_transactions\r\n:1\r\n"
+SELECTS_FIELD: Final = b"$7\r\nselects\r\n:1\r\n"
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
 WITHDRAWS_POPS_FIELD: Final = b"$14\r\nwithdraws_pops\r\n:1\r\n"
 KEEPS_REPLIES_FIELD: Final = b"$13\r\nkeeps_replies\r\n:1\r\n"
@@ -639,6 +640,7 @@ class NodeConnections:
         backend.notes = {FENCES_MESSAGES_NOTE: FENCES_MESSAGES_FIELD in hello}
         self._let_messages_follow(backend)
         backend.fences_transactions = FENCES_TRANSACTIONS_FIELD in hello
+        backend.selects = SELECTS_FIELD in hello
 
         if RECALLS_FIELD in hello and (member := process_with(self.pool.engine).cluster) is not None:
             backend.token = secrets.token_hex(16)

@@ -245,12 +245,14 @@ class Proxy:
         # The parts that reach the nodes.
         timeout_ms = partial(config.integer, "router-timeout-ms")
         self.outages = Outages(config)
-        self._retries = Retries(pump, self._begin_task, timeout_ms, self.outages, self._ask_anew)
+        self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
+        self._retries = Retries(
+            pump, self._begin_task, timeout_ms, self.outages, self.states.links_in, self._ask_anew
+        )
         self._batches = Batches(config, self._retries)
         self.on_client: Callable[[Client], None] = lambda _: None
         self.hot = Hot()
         self._scripts = Scripts()
-        self.states = ClientStates(engine, pump, self._new_pool, self._begin_task, timeout_ms)
         self.states.clock.stalled = self.outages.stalled
         member = process_with(engine).cluster
         assert member is not None

@@ -40,6 +40,15 @@ class Footprint(NamedTuple):
     def keys(self) -> frozenset[bytes]:
         return self.reads | self.changes
 
+    def in_database(self, number: int) -> Footprint:
+        """With key names that differ from those of any other database."""
+        named = (
+            frozenset(b"%d:%b" % (number, key) for key in each)
+            for each in (self.reads, self.changes, self.resets)
+        )
+        reads, changes, resets = named
+        return self._replace(reads=reads, changes=changes, resets=resets)
+
 
 def commands_of(request: bytes) -> Iterator[list[bytes]]:
     """The words of each command in a request that `encode_command` has encoded."""

@@ -65,13 +65,14 @@ Choose = Callable[[Sequence[bytes]], bytes]
 
 
 class Unanswered(NamedTuple):
-    """An item of Client.to_resend."""
+    """An item of Client.to_resend, and the number of its database."""
 
     number: int
     slot: int
     reads: bool
     request: bytes
     why: bytes
+    database: int
 
     @property
     def is_lost(self) -> bool:
@@ -90,6 +91,7 @@ class Retries:
     Args:
         start: starts a task that may run as long as the router.
         timeout_ms: returns the current limit for a request, over all its attempts.
+        links_in: returns a client's node connections in a database.
         ask_anew: returns the encoded reply to a command whose gathering has failed, or raises Broken.
     """
 
@@ -99,8 +101,10 @@ class Retries:
         start: Callable[..., None],
         timeout_ms: Callable[[], int],
         outages: Outages,
+        links_in: Callable[[Client, int], NodeConnections],
         ask_anew: Callable[[Client, list[bytes]], Awaitable[bytes]],
     ) -> None:
+        self._links_in = links_in
         self._ask_anew = ask_anew
         self._outages = outages
         self._pump = pump
@@ -337,11 +341,13 @@ class Retries:
             self._note_lease(slot, why)
 
         moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
-        if _may_publish_behind_write(requests):  # their slots may have different owners now
+        if client.is_carried or _may_publish_behind_write(
+            requests
+        ):  # they may take different connections now
             moving = {each.slot for each in requests}
         alone = {each.number for each in requests if each.slot in moving or client.is_gathered(each.number)}
         for each in requests:
-            if each.number in alone and not await self._resend_alone(client, links, each):
+            if each.number in alone and not await self._resend_alone(client, each):
                 return
 
         requests = [each for each in requests if each.number not in alone]
@@ -353,7 +359,7 @@ class Retries:
             return
 
         sent = []
-        for number, slot, reads, request, why in requests:
+        for number, slot, reads, request, why, _ in requests:
             links.pool.scripts.ensure_scripts(links.pool.backend(slot, reads, client), request)
             sent.append(client.resend(number))
             if sent[-1] and why == UNKNOWN:
@@ -369,8 +375,9 @@ class Retries:
             return True
         return False
 
-    async def _resend_alone(self, client: Client, links: NodeConnections, each: Unanswered) -> bool:
+    async def _resend_alone(self, client: Client, each: Unanswered) -> bool:
         """Resends a request, and waits for its final reply. Returns whether the client is still there."""
+        links = self._links_in(client, each.database)
         request = _without_lead(each.request)  # that and ASKING would each apply to the other
         count = sum(1 for _ in commands_of(request))
         try:
@@ -408,7 +415,7 @@ class Retries:
 
         errors |= dict.fromkeys(unknown, OUTCOME_UNKNOWN)
         for each in requests:
-            number, slot, reads, _, why = each
+            number, slot, reads, _, why, _ = each
             limit_ms = timeout_ms
             if why == SILENT:  # a replica has used half of the time, a primary all of it
                 may_be_replica = reads and (links.identity.reads or any(links.routes.helpers))
@@ -440,7 +447,7 @@ def _awaits_resent(client: Client) -> bool:
 
 
 def _unanswered(client: Client) -> list[Unanswered]:
-    return list(map(Unanswered._make, client.to_resend()))
+    return [Unanswered(*each, client.database_of(each[0])) for each in client.to_resend()]
 
 
 def _may_publish_behind_write(requests: Sequence[Unanswered]) -> bool:
@@ -472,7 +479,7 @@ def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:
     numbers = []
     footprints = []
     for each in requests:
-        footprint = footprint_of_request(each.request)
+        footprint = footprint_of_request(each.request).in_database(each.database)
         if each.was_executed and refused_changes.isdisjoint(footprint.keys):
             final.add(each.number)
         if each.is_lost or each.was_executed:

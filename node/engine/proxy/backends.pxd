@@ -57,6 +57,7 @@ cdef class Backend(Session):
     cdef readonly bint fences  # the node fences the slots of refused requests, and sends notices (requests/routers.pyx)
     cdef public bint fences_messages  # after a refusal, it also refuses what may publish. Nodes of 0.10 do not
     cdef public bint fences_transactions  # a refused EXEC fences its slot. Nodes of 0.12 do not
+    cdef public bint selects  # its node knows ROUTER-SELECT. Nodes of 0.12 do not
     cdef bytes lead_error  # the first error, or refusal, among the replies that were discarded ahead of one request
     cdef int64_t lead_error_end  # the `end_bytes` of that request
     cdef uint64_t resumed_at  # the position of the last RESUME in `pending`
@@ -84,6 +85,7 @@ cdef class Pool:
     cdef public object layout  # its clients' Session.proxy_layout
     cdef public int database  # their spread database; 0 in a whole one
     cdef public bytes prefix  # of their whole database; empty in a spread one
+    cdef public bytes selection  # the ROUTER-SELECT that takes a connection into their database
     cdef public bint tracks  # it belongs to one client with CLIENT TRACKING
     cdef public bint was_entered  # a client has come since Python last reset this
     cdef readonly dict successors  # the pool to which a change has led: by SELECT's argument, or by a key of Python's

@@ -22,6 +22,7 @@ class Backend(Session):
     fences: bool
     fences_messages: bool
     fences_transactions: bool
+    selects: bool
     is_stuck: bool
     is_ahead_of_socket: bool
     token: str
@@ -53,6 +54,7 @@ class Pool:
     layout: DatabaseLayout | None
     database: int
     prefix: bytes
+    selection: bytes
     tracks: bool
     was_entered: bool
     successors: dict[object, Pool]

@@ -231,7 +231,7 @@ cdef int try_batch(Pipeline client, Publisher *publisher) except -1:
     gatherer = client.pool.gatherers.get("exec")
     if gatherer is None or not _is_usual(client):
         return ALONE
-    if client.gathered_end > client.first:  # that request may be asked again
+    if client.barrier_end > client.first:
         return client._wait_for_replies(0)
     if client._may_ask() == WAITS:
         return WAITS

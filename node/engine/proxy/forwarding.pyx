@@ -7,7 +7,7 @@
     MULTI, EXEC, WATCH      transactions.pyx; with keys of several slots, batches.pyx
     what may publish        publishing.pyx keeps it behind the client's earlier writes
     a blocking command      blocking_commands.pyx
-    SELECT                  leads to the pool that Python found for it the last time
+    SELECT                  selection.pyx
     CLIENT CACHING          is sent with the next request
     DBSIZE, SCAN and so on  gathering.pyx
     PING, AUTH and so on    the router's own command table
@@ -23,7 +23,6 @@ from libc.stdint cimport uint8_t, uint32_t
 
 from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
-from node.engine.proxy.backends cimport Pool
 from node.engine.proxy.batches cimport try_batch, write_batch
 from node.engine.proxy.blocking_commands cimport can_block, try_blocking
 from node.engine.proxy.checks cimport is_permitted, may_write, refusal_of, slot_of_keys
@@ -34,6 +33,7 @@ from node.engine.proxy.lookup cimport find_command
 from node.engine.proxy.pipeline cimport (
     ALONE,
     OWN,
+    ROUTING_AFTER_WRITES,
     ROUTING_AHEAD,
     ROUTING_BLOCKING,
     ROUTING_CACHING,
@@ -56,6 +56,7 @@ from node.engine.proxy.pipeline cimport (
 from node.engine.proxy.publishing cimport DEFER, WAIT, defer, note_write, send_deferred, way_to_publish
 from node.engine.proxy.request_keys cimport RequestKeys
 from node.engine.proxy.script_calls cimport send_script
+from node.engine.proxy.selection cimport send_on_carrier, try_select
 from node.engine.proxy.split_keys cimport keep_part, needs_all_keys, split, write_joined
 from node.engine.proxy.transactions cimport end_watch, queue, send_transaction, try_watch, try_watched_exec
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
@@ -142,7 +143,7 @@ cdef inline int _take(Client client, Span raw) except -1:
         routing = ROUTING_IN_PYTHON
     if routing == ROUTING_BLOCKING and client.pool.readers is None and not can_block(client, command):
         routing = ROUTING_ONE  # but not on the reader port, where all reads of a stream go to its primary
-    if routing in (ROUTING_OWN, ROUTING_AHEAD, ROUTING_REFUSED):
+    if routing in (ROUTING_OWN, ROUTING_AHEAD, ROUTING_AFTER_WRITES, ROUTING_REFUSED):
         return _answer_here(client, command, routing)
     if may_be_held(client) and _follows_leaver(client, command, routing):
         return client._wait_for_replies(0)
@@ -188,6 +189,8 @@ cdef bint _follows_leaver(Client client, Command command, int routing) except -1
 
 # Whether the request must wait, because a database is changing its kind (router/proxy/changing_databases.py).
 cdef bint _meets_change(Client client, Command command) except -1:
+    if client.carried_end > client.first:
+        return True
     if client.database_number not in client.engine.changing_databases and command.name != "flushall":
         return False
     if client.first != client.next:
@@ -215,7 +218,8 @@ cdef int _queue(Client client, Command command) except -1:
 
 
 cdef int _answer_here(Client client, Command command, int routing) except -1:
-    if routing == ROUTING_AHEAD and client._may_answer_ahead():
+    cdef bint has_no_writes = client.all_writes_end <= client.first
+    if (routing == ROUTING_AHEAD or (routing == ROUTING_AFTER_WRITES and has_no_writes)) and client._may_answer_ahead():
         _cork(client)
         return OWN
 
@@ -237,10 +241,10 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
     """Sends a request that other requests may follow before its reply."""
     cdef bint reads = command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY and client.node_watch is None
     cdef int key_slot, slot, outcome
-    if not reads and client.gathered_end > client.first:
+    if not reads and client.barrier_end > client.first:
         return client._wait_for_replies(0)
     if client._may_ask() == WAITS:
-        return WAITS
+        return _forward_on_carrier(client, command, routing, reads, raw)
     slot = key_slot = slot_of_keys(client, command)
     if slot == SEVERAL_SLOTS:
         return _across_slots(client, command, routing)
@@ -265,6 +269,13 @@ cdef inline int _forward(Client client, Command command, int routing, Span raw) 
     if outcome != TAKEN:
         return outcome
     note_write(client, &client.publisher, command, slot)
+    return client._count(command)
+
+
+cdef int _forward_on_carrier(Client client, Command command, int routing, bint reads, Span raw) except -1:
+    if send_on_carrier(client, command, routing, reads, raw) == WAITS:
+        return WAITS
+    note_write(client, &client.publisher, command, SEVERAL_SLOTS)
     return client._count(command)
 
 
@@ -305,7 +316,7 @@ cdef int _try_in_turn(Client client, Command command, int routing) except -1:
 
     if routing not in (ROUTING_SELECT, ROUTING_CACHING) or not client._may_answer_ahead():
         return ALONE
-    if not (_try_select(client) if routing == ROUTING_SELECT else _try_caching(client)):
+    if not (try_select(client) if routing == ROUTING_SELECT else _try_caching(client)):
         return ALONE
 
     cdef Py_ssize_t mark = client.out.used_bytes
@@ -314,16 +325,6 @@ cdef int _try_in_turn(Client client, Command command, int routing) except -1:
     client.mute(mark)
     client._keep_in_turn(mark)
     return TAKEN
-
-
-# Another database has other node connections, on which a request could overtake those under way.
-cdef bint _try_select(Client client) except -1:
-    cdef Pool pool = client.pool.successors.get(span_bytes(client.argv[1]))
-    if pool is None or (pool is not client.pool and client.first != client.next):
-        return False
-
-    client.enter(pool)
-    return True
 
 
 cdef bint _try_caching(Client client) except -1:

@@ -70,7 +70,7 @@ cdef Span _take_place(Pipeline client) except *:
 
     window_sent(&client.window, client.next - 1, <int> (client.next - 1 - client.first), client.engine.monotonic_ms)
     client.in_flight += 1
-    client.gathered_end = client.next
+    client.gathered_end = client.barrier_end = client.next
     if client.reply_mode == REPLIES_SKIP:
         client.reply_mode = REPLIES_ON
     return span_of(client.kept.data + (request.at_bytes - client.kept_from), request.len_bytes)

@@ -1,6 +1,6 @@
 # Multiplexes clients' requests over a few node connections, and returns the replies in each client's order. Without I/O.
 from cpython.bytes cimport PyBytes_AS_STRING
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 from node.engine.memory.buf cimport Buf
 from node.engine.memory.span cimport Span
@@ -29,6 +29,7 @@ cdef enum:
     ROUTING_BLOCKING = 12
     ROUTING_SELECT = 13
     ROUTING_CACHING = 14
+    ROUTING_AFTER_WRITES = 15  # like ROUTING_OWN, but it does not wait for the client's earlier reads
 
 # The outcome of handling the next request in a client's input.
 cdef enum:
@@ -61,6 +62,7 @@ cdef struct Request:
     int32_t slot
     uint8_t state
     uint8_t join  # ROUTING_*
+    uint16_t left_database  # one more than the number of its database, if the client has sent SELECT since; otherwise 0
     bint muted  # CLIENT REPLY suppresses its reply
     bint reads  # a replica may serve it
     bint was_lost  # a node may have executed it before its connection broke
@@ -121,6 +123,10 @@ cdef class Pipeline(Requester):
     cdef uint64_t writes_end  # one more than the number of its last write to a node that has a bypass
     cdef uint64_t all_writes_end  # the same for any node
     cdef uint64_t gathered_end  # one more than the number of its last gathered request
+    cdef uint64_t barrier_end  # a write waits for the requests with lower numbers
+    cdef readonly Pool carrier  # selection.pyx explains it. It holds only while `first` is below `carried_end`
+    cdef uint64_t carrier_routes  # like `routes`, for the carrier
+    cdef uint64_t carried_end
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
     cdef readonly bint is_dismissed  # nothing more of it goes to a node. It is closed when its requests in flight are answered
@@ -149,8 +155,10 @@ cdef class Pipeline(Requester):
     cdef bint has_work(self) except -1
     cdef bint leave(self) except -1
     cdef bint dismiss(self, str reason) except -1
+    cdef int take_step(self) except -1
     cdef int release_replies(self) except -1
     cdef int _end_if_answered(self) except -1
+    cdef bint _has_window(self) noexcept
     cdef int _may_ask(self) except -1
     cdef int _choose_connection(self, int slot, bint writes) except -1
     cdef int _count(self, Command command) except -1
@@ -185,3 +193,7 @@ cdef class Pipeline(Requester):
 
 
 cdef bytes whole_request(Pipeline client, Request *request)
+
+
+cdef inline int database_of(Pipeline client, Request *request) except -1:
+    return request.left_database - 1 if request.left_database else client.database_number

@@ -188,7 +188,7 @@ cdef class Pipeline(Requester):
         self.reply_guess = REPLY_BYTES
 
     cpdef enter(self, Pool pool):
-        """Switches to the connections and the database of this pool. No request may be under way."""
+        """Switches to the connections and the database of this pool. With requests under way, only selection.pyx may."""
         pool.was_entered = True
         self.pool, self.proxy_layout, self.database = pool, pool.layout, pool.database
         if self.key_prefix is None or self.key_prefix.text != pool.prefix:  # some clients select their database before each request
@@ -202,11 +202,14 @@ cdef class Pipeline(Requester):
 
     # -------------------------------------------------------------------------------------------- requests
 
+    cdef bint _has_window(self) noexcept:
+        cdef int64_t unanswered = <int64_t> (self.next - self.first)
+        return unanswered < self.window.size and unanswered * self.reply_guess <= REPLIES_BYTES_MAX
+
     cdef int _may_ask(self) except -1:
         """Returns TAKEN if the client may send one more request, and otherwise WAITS."""
-        cdef int64_t unanswered = <int64_t> (self.next - self.first)
-        if unanswered >= self.window.size or unanswered * self.reply_guess > REPLIES_BYTES_MAX:
-            return self._wait_for_replies(<uint64_t> unanswered // 2)
+        if not Pipeline._has_window(self):
+            return self._wait_for_replies((self.next - self.first) // 2)
         if self.routes != self.pool.version:
             if self.first != self.next:
                 return self._wait_for_replies(0)
@@ -389,6 +392,10 @@ cdef class Pipeline(Requester):
         if self.own_replies.used_bytes == 0 and self.own_replies.cap_bytes > KEPT_BYTES:
             buf_free(&self.own_replies)
         return 0
+
+    cdef int take_step(self) except -1:
+        """A reply that is built in steps waits for its turn."""
+        return Session.take_step(self) if self.first == self.next else self._wait_for_replies(0)
 
     def encoded(self, reply):
         """A reply of node.engine.requests.reply, other than an error, in this client's protocol."""
@@ -828,6 +835,15 @@ cdef class Pipeline(Requester):
                     )
                 )
         return found
+
+    @property
+    def is_carried(self):
+        """Whether it has sent SELECT among the requests under way (selection.pyx)."""
+        return self.carried_end > self.first
+
+    def database_of(self, uint64_t number):
+        """The number of the database for which it has sent this request."""
+        return database_of(self, self._lost_request(number))
 
     def is_gathered(self, uint64_t number):
         """Whether this request must get its reply from Python, because it cannot simply be resent."""

@@ -28,6 +28,7 @@ cdef class RequestKeys:
     cdef int add_unanswered(self) except -1
     cdef int add_input(self) except -1
     cdef int _select(self, Span word) except -1
+    cdef int _enter(self, int database) except -1
     cdef int _add_target(self, Command command, const Span *argv, int argc) except -1
     cdef int _add_parsed(self, const Span *argv, int argc) except -1
     cdef Py_ssize_t _add_next(self, Parser *parser, Span requests) except -1

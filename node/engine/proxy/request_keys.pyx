@@ -7,7 +7,7 @@ from libc.string cimport memset
 
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_is, span_of, span_to_int64
-from node.engine.proxy.pipeline cimport ANSWERED, Request, whole_request
+from node.engine.proxy.pipeline cimport ANSWERED, Request, database_of, whole_request
 from node.engine.requests.databases cimport layout_of
 from node.engine.requests.key_positions cimport listed_keys
 from node.engine.requests.queued cimport words_of
@@ -79,9 +79,13 @@ cdef class RequestKeys:
     cdef int _select(self, Span word) except -1:
         cdef int64_t database = 0
         if span_to_int64(word, &database) and 0 <= database < layout_of(self._client).count:
-            self._database = <int> database
-            self._home = home_of(database)
-            self._has_selected = True
+            self._enter(<int> database)
+        return 0
+
+    cdef int _enter(self, int database) except -1:
+        self._database = database
+        self._home = home_of(database)
+        self._has_selected = True
         return 0
 
     # MOVE and COPY may write into another database.
@@ -146,8 +150,13 @@ cdef class RequestKeys:
         for number in range(client.first, client.next):
             request = &client.requests[number & (client.room - 1)]
             if request.state != ANSWERED and not request.reads:
+                if database_of(client, request) != self._database:
+                    self._enter(database_of(client, request))
                 encoded = whole_request(client, request)
                 self.add_encoded(_span(encoded))
+
+        if client.database_number != self._database:
+            self._enter(client.database_number)
         for item in () if client.transaction is None else client.transaction.queued:
             self.add_words(words_of(item))
         for item in client.in_python or ():

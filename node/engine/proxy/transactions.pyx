@@ -136,9 +136,9 @@ cdef int send_transaction(Pipeline client, Publisher *publisher) except -1:
     if client.pool.bypass(slot) is not None:  # Python finds out whether it only reads
         return ALONE
 
-    # No node fences the messages in a transaction, and a gathered request may be asked again.
+    # No node fences the messages in a transaction.
     cdef bint may_publish = transaction.some_flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE) != 0
-    if (may_publish and client.all_writes_end > client.first) or client.gathered_end > client.first:
+    if (may_publish and client.all_writes_end > client.first) or client.barrier_end > client.first:
         return client._wait_for_replies(0)
     if client._may_ask() == WAITS:
         return WAITS

@@ -44,7 +44,7 @@ from node.engine.requests.registry cimport (
     unknown_command,
     unknown_subcommand,
 )
-from node.engine.requests.routers cimport fence_refusal, fence_slot
+from node.engine.requests.routers cimport fence_refusal, fence_slot, is_router, select_for_router
 from node.engine.requests.routing cimport route_transaction
 from node.engine.requests.transaction cimport is_queued
 
@@ -130,6 +130,9 @@ cdef inline bint _is_resolved(Session session, Command command) noexcept:
 # Dispatches the request again with its proper row, or refuses it if there is none.
 cdef int _resolve(Session session, Command command, bint has_modes) except -1:
     cdef Command proper
+    if command is None and _is_router_select(session):
+        select_for_router(session)
+        return DISPATCHED
     if command is None:
         return _refuse_unknown(session)
 
@@ -142,6 +145,12 @@ cdef int _resolve(Session session, Command command, bint has_modes) except -1:
         if proper is None:
             return session._reject(command, b"ERR wrong number of arguments for '%b' command" % command.name.encode("ascii"))
     return dispatch_command(session, proper, has_modes)
+
+
+cdef bint _is_router_select(Session session) except -1:
+    if session.argc != 3 or not span_is(session.argv[0], "ROUTER-SELECT"):
+        return False
+    return type(session) is Session and is_router(session) and session.transaction is None and not session.running_script_or_multi
 
 
 cdef int _refuse_unknown(Session session) except -1:

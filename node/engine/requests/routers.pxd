@@ -13,6 +13,9 @@ cdef inline bint is_router(Session session) except -1:
     return session.name == b"grapevine-router"
 
 
+cdef int select_for_router(Session session) except -1
+
+
 cdef inline bint begins(Span text, const char *word, Py_ssize_t len_bytes) noexcept:
     return text.len_bytes >= len_bytes and memcmp(text.at, word, <size_t> len_bytes) == 0
 

@@ -14,20 +14,30 @@ proxy of an audited command in a script or a transaction, which the proxy then l
 A write that is throttled holds up the requests of all clients behind it. So a primary that throttles its writers, or soon may, keeps
 pushing a third notice, and the proxy then sends reads over a second connection.
 
+ROUTER-SELECT number WHOLE|SPREAD takes the connection into another database (proxy/selection.pyx). It is no command of the table,
+because it must never be refused: the requests behind it would run in the wrong database. If it is not allowed, the node closes.
+
 A node can also fence a whole connection, whose requests may be late. node/cluster/proxy_connections.py says when and why.
 
 Fences and notices begin with the first RESUME, so a router that does not know them gets none.
 """
 
 from cpython.object cimport PyObject
+from libc.stdint cimport int64_t
 
-from node.engine.memory.span cimport span_of
+from node.engine.memory.span cimport span_is, span_of, span_to_int64
+from node.engine.requests.authorization cimport must_log_in
+from node.engine.requests.engine cimport Engine
+from node.engine.requests.key_prefix cimport KeyPrefix
 from node.engine.requests.registry cimport FLAG_BLOCKING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_WRITE, Command
 from node.engine.requests.session cimport Session
+from node.engine.structures.whole_databases cimport WHOLE_DATABASES_MAX
 
 import enum
+from functools import cache
 
 from node.engine.requests.reply import ROUTER_NAME, Failure
+from node.engine.structures.whole_databases import prefix_of
 
 NOTICE = b">3\r\n+logged\r\n"  # followed by the entry's token, and by how many replies came after the logged request's
 AUDIT_NOTICE = b">5\r\n+audited\r\n"  # followed by the command's name, the user in hexadecimal, the database and the text
@@ -39,6 +49,12 @@ CRASH_NOTICE = b">1\r\n+crashes\r\n"  # in a request of this connection (sockets
 FENCE_NOTE = "fence"  # in Session.notes. dispatch.pyx reads it, and cannot import this module
 cdef bytes LATE = b"TRYAGAIN The request may be late: this node was out of reach"
 cdef bytes UNHEARD = b"TRYAGAIN The pop was withdrawn: the cluster did not hear its router"
+
+cdef enum:
+    SPARE_PREFIXES_MAX = 64
+
+cdef dict _spare_prefixes = {}  # by their text
+cdef object _prefix_of = cache(prefix_of)
 
 
 class Fence(enum.Enum):
@@ -63,6 +79,32 @@ class Fence(enum.Enum):
             session.notes[FENCE_NOTE] = Fence.CLOSED
             return LATE
         return LATE if self is Fence.CLOSED and command.flags & (FLAG_READONLY | FLAG_MOVABLEKEYS) else None
+
+
+cdef int select_for_router(Session session) except -1:
+    """ROUTER-SELECT."""
+    cdef Engine engine = session.engine
+    cdef bint is_whole = span_is(session.argv[2], "WHOLE")
+    cdef int64_t count = WHOLE_DATABASES_MAX if is_whole else min(engine.usable_databases, session.keyspace.shown_count)
+    cdef int64_t number = 0
+    if not (span_to_int64(session.argv[1], &number) and 0 <= number < count and _may_select(session)):
+        session.closing = True
+        session.close_reason = "its router has selected a database that it may not use"
+        return 0
+
+    # A prefix has buffers for the running command, so only one connection may have it at a time.
+    if session.key_prefix is not None and len(_spare_prefixes) < SPARE_PREFIXES_MAX:
+        _spare_prefixes[session.key_prefix.text] = session.key_prefix
+    text = _prefix_of(number) if is_whole else None
+    session.key_prefix = None if text is None else _spare_prefixes.pop(text, None) or KeyPrefix(text)
+    session.database = 0 if is_whole else <int> number
+    return session.reply_ok()
+
+
+cdef bint _may_select(Session session) except -1:
+    if must_log_in(session):
+        return False
+    return not session.user.limited or not session.user.check(session.engine.registry.get("select"), session.arguments()[:2])[0]
 
 
 def arm_fence(Session session not None):

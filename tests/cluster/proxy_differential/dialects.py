@@ -16,6 +16,10 @@ TAGS = ("{a}", "{b}", "{c}")  # all clients share these slots, and each has its 
 DATABASES = (0, 1, 2, 3)
 USER = ("app", "on", ">secret", "~*[0-9]", "+@all")  # not the keys named `private`
 SCRIPT = "redis.call('APPEND', KEYS[1], ARGV[1]) return redis.call('INCR', KEYS[2])"
+KEYLESS = (
+    *("PING", "PING a b", "ECHO text", "UNWATCH", "CLIENT GETNAME", "ACL WHOAMI", "COMMAND GETKEYS GET k"),
+    *(f"SCRIPT EXISTS {'0' * 40}", "SCRIPT LOAD return(1)", "PUBSUB NUMSUB nobody", "KEYS nothing"),
+)
 READERS = {"s": "GET", "n": "GET", "p": "GET", "l": "LRANGE", "h": "HGETALL", "e": "SMEMBERS", "z": "ZRANGE"}
 
 Key = tuple[int, str]  # with its database
@@ -56,6 +60,7 @@ class Resp:
 
     def __init__(self, chance: Random) -> None:
         self.chance, self.prefix, self.serial = chance, "", 0
+        self._select_share = chance.choice((0, 0.3))
         self.reset()
 
     def reset(self) -> None:
@@ -97,6 +102,9 @@ class Resp:
 
     def unit(self, *, may_wait: bool) -> Unit:
         chance, keys, tag = self.chance, [], self.chance.choice(TAGS)
+        if chance.random() < self._select_share:
+            return self._select()
+
         kind = chance.random()
         if kind < 0.06:
             return self._change_state()
@@ -112,6 +120,8 @@ class Resp:
             lines = ["MULTI", *queued, "DISCARD" if chance.random() < 0.1 else "EXEC"]
             if may_wait and chance.random() < 0.3:
                 lines.insert(0, self._fill("WATCH s0", lambda: tag, keys))
+        elif kind < 0.44:
+            lines = [chance.choice(KEYLESS)]
         else:
             lines = [self._line(tag, keys)]
         names = [line.split()[0].lower() for line in lines]
@@ -133,11 +143,14 @@ class Resp:
                 self.protocol = self.chance.choice((2, 3))
                 line = f"HELLO {self.protocol}"
             case 2:
-                self.database = self.chance.choice((0, *DATABASES))
-                line = f"SELECT {self.database}"
+                return self._select()
             case _:
                 line = "AUTH app wrong"
         return Unit(command(line), [line.split()[0].lower()], sets_state=True)
+
+    def _select(self) -> Unit:
+        self.database = self.chance.choice((0, *DATABASES))
+        return Unit(command(f"SELECT {self.database}"), ["select"], sets_state=True)
 
     def _across_slots(self) -> Unit:
         self.serial += 1

@@ -16,10 +16,15 @@ DEPOSED = b"-UNBLOCKED force unblock from blocking operation, instance state cha
 MAY_BE_LOST = "a primary has failed, and may have lost this connection's unconfirmed writes"
 
 
-@pytest.fixture
-async def shards(nursery, tmp_path, monkeypatch):
+@pytest.fixture(params=["dials", "has idle connections"])
+async def shards(request, nursery, tmp_path, monkeypatch):
     made = Shards(monkeypatch)
     await made.start(nursery, tmp_path)
+    if request.param == "has idle connections":  # so the first attempt needs no task
+        await made.client("WAIT 0 0")
+        for node in (made.a, made.b):
+            node.asked.clear()
+            node.asked_on.clear()
     yield made
     await made.close()
 
@@ -34,6 +39,14 @@ async def test_the_count_is_the_lowest_among_the_shards_that_were_written_to(sha
     assert await client("SET s 1", "WAIT 3 100") == 2
     assert await client("SET t 1", "WAIT 3 100") == 1
     assert await client("WAITAOF 1 3 100") == [0, 1]
+
+
+@pytest.mark.parametrize("shards", ["has idle connections"], indirect=True)
+async def test_a_count_on_idle_connections_starts_no_task(shards, monkeypatch):
+    monkeypatch.delattr(type(shards.router.proxy), "_answer")
+    shards.a.counts = [2]
+    client = await shards.client("SET s 1", "SET t 1")
+    assert [await client("WAIT 1 0"), await client("WAIT 1 0")] == [1, 1]
 
 
 async def test_a_shard_counts_until_its_writes_have_as_many_copies_as_are_asked_for(shards):
@@ -299,6 +312,7 @@ async def test_the_refusals_of_a_replica_do_not_reach_the_client(shards):
     assert await client("WAITAOF 0 1 0") == [0, 1]
 
 
+@pytest.mark.parametrize("shards", ["dials"], indirect=True)
 async def test_a_shard_that_refuses_the_login_is_not_left_out_of_the_count(shards, monkeypatch):
     monkeypatch.setattr("router.proxy.node_connections.USERS_LAG_MS", 0)
     client = await shards.client("SET s 1", "SET t 1")

@@ -28,6 +28,8 @@ EXCHANGES = {
     "BRPOP q 0.001": None,
     "XGROUP CREATE s g 0 MKSTREAM|XREADGROUP GROUP g c BLOCK 1 STREAMS s >": None,
     "XREAD STREAMS s 0": None,
+    "KEYS none|DBSIZE|RANDOMKEY|PUBSUB NUMPAT": 0,
+    f"SCRIPT LOAD return(7)|SCRIPT EXISTS {'0' * 40}": [0],
     "SCAN 0 MATCH none COUNT 100000": [b"0", []],
     "HELLO 2 AUTH default x|CLIENT SETINFO LIB-NAME a|AUTH default x|SELECT 2|GET k": None,
 }

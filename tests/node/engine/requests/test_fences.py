@@ -23,6 +23,21 @@ def test_a_refusal_from_inside_a_command_fences_too(line):
     assert ours.feed(request([b"PUBLISH", b"news", b"1"])).startswith(b"-TRYAGAIN An earlier request")
 
 
+def test_a_transaction_that_is_refused_at_its_end_fences_its_slot():
+    ours = Clocked("cluster-enabled=yes")
+    ours.engine.set_owners([b"127.0.0.1:1", b"127.0.0.1:2"])
+    ours.engine.set_self_owner(0, True)
+    ours.engine.set_serving(True)
+    ours.engine.set_slot_range(0, 16_383, 0)
+    ours.session.library_name = b"grapevine-router"
+    assert ours.feed(b"SET k 1\r\nMULTI\r\nINCR k\r\nINCR {k}new\r\n").endswith(b"+QUEUED\r\n")
+    ours.engine.set_migrating(slot_of(b"k"), 1)
+
+    assert ours.feed(b"EXEC\r\n").startswith(b"-TRYAGAIN Multiple keys")
+    assert ours.feed(b"INCR k\r\n").startswith(b"-TRYAGAIN An earlier request")
+    assert ours.feed(b"INCR other\r\n") == b":1\r\n"
+
+
 def test_a_fence_holds_for_the_rest_of_its_own_pipeline():
     ours = Clocked()
     ours.session.library_name = b"grapevine-router"
