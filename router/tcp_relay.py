@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from client.topology import Address
 from node.engine.proxy.pump import discard_at_close, undelivered_bytes
 from node.engine.proxy.tcp_relay import Carried, CarriedNode
-from node.recorders.closed_clients import RELAY_PORT_NOTE
+from node.engine.sockets.client_lines import RELAY_PORT_NOTE
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session

@@ -12,13 +12,38 @@ meaning differs in three points:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import wraps
+from typing import Concatenate
 
 from gossip.topology import SLOT_COUNT, MemberView, Topology
+from node.engine.requests.info_lines import finished
 from node.engine.requests.reply import Reply
 from node.network.endpoints import client_port, endpoint
 from node.slots.shape_planner import due
 from node.slots.shard_ids import shard_id_of
+
+
+def _kept_with_topology[**P, T](
+    compute: Callable[Concatenate[Topology, P], T],
+) -> Callable[Concatenate[Topology, P], T]:
+    """Keeps the results for the last topology, which never changes. Each new client asks the same."""
+    last: Topology | None = None
+    results: dict[tuple[object, ...], T] = {}
+
+    @wraps(compute)
+    def kept(topology: Topology, /, *args: P.args, **options: P.kwargs) -> T:
+        nonlocal last
+        if topology is not last:
+            last = topology
+            results.clear()
+
+        key = (*args, *options.items())
+        if key not in results:
+            results[key] = compute(topology, *args, **options)
+        return results[key]
+
+    return kept
 
 
 def shown_members(topology: Topology, me: str) -> list[MemberView]:
@@ -118,6 +143,7 @@ def nodes_text(
     return "".join(lines).encode()
 
 
+@_kept_with_topology
 def slots_reply(topology: Topology, preferred: str = "ip", *, secure: bool = False) -> Reply:
     """CLUSTER SLOTS: for each range its primary and the replicas that can be read.
 
@@ -153,6 +179,7 @@ def _named(member: MemberView, preferred: str) -> bytes | None:
     return None if named is None else named.encode()
 
 
+@_kept_with_topology
 def shards_reply(topology: Topology, me: str, preferred: str = "ip") -> Reply:
     """CLUSTER SHARDS: every shard with its slots and members, those without slots too. `preferred`: as for
     SLOTS."""
@@ -198,10 +225,22 @@ def _member(topology: Topology, member: MemberView, preferred: str) -> Mapping[b
     }
 
 
-def info_fields(
-    topology: Topology, me: str, *, ok: bool, messages_sent: int, messages_received: int
-) -> Iterator[tuple[str, object]]:
-    """CLUSTER INFO, field by field."""
+def info_text(topology: Topology, me: str, *, ok: bool, messages_sent: int, messages_received: int) -> bytes:
+    """CLUSTER INFO."""
+    of_slots, of_shape = _info_lines(topology, me)
+    return (
+        b"cluster_state:%b\r\n%bcluster_stats_messages_sent:%d\r\ncluster_stats_messages_received:%d\r\n%b"
+        % (b"ok" if ok else b"fail", of_slots, messages_sent, messages_received, of_shape)
+    )
+
+
+@_kept_with_topology
+def _info_lines(topology: Topology, me: str) -> tuple[bytes, bytes]:
+    """Those before the counts of messages, and those after them."""
+    return finished(_slot_fields(topology, me)), finished(_shape_fields(topology, me))
+
+
+def _slot_fields(topology: Topology, me: str) -> Iterator[tuple[str, object]]:
     suspected = failed = 0
     for first, last, shard_id in topology.ranges():
         primary = topology.primary_of(shard_id)
@@ -212,7 +251,6 @@ def info_fields(
 
     assigned = topology.slots_assigned()
     mine = topology.shards.get(shard_id_of(topology, me))
-    yield "cluster_state", "ok" if ok else "fail"
     yield "cluster_slots_assigned", assigned
     yield "cluster_slots_ok", assigned - suspected - failed
     yield "cluster_slots_pfail", suspected
@@ -221,10 +259,11 @@ def info_fields(
     yield "cluster_size", len(frozenset(shard_id for _, _, shard_id in topology.ranges()))
     yield "cluster_current_epoch", shown_epoch(topology, topology.epoch)
     yield "cluster_my_epoch", 0 if mine is None else shown_epoch(topology, mine.epoch)
-    yield "cluster_stats_messages_sent", messages_sent
-    yield "cluster_stats_messages_received", messages_received
-    yield "total_cluster_links_buffer_limit_exceeded", 0
 
+
+def _shape_fields(topology: Topology, me: str) -> Iterator[tuple[str, object]]:
+    mine = topology.shards.get(shard_id_of(topology, me))
+    yield "total_cluster_links_buffer_limit_exceeded", 0
     yield "cluster_id", topology.cluster_id
     yield "cluster_shard_epoch", 0 if mine is None else mine.epoch  # only a new primary raises this one
     yield "cluster_voters", len(topology.voter_set.voters)  # joining ones cannot stand in for these yet

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -18,15 +17,7 @@ from node.commands.arguments import (
     timeout,
     wrong_subcommand,
 )
-from node.commands.client_filters import (
-    SYNTAX,
-    Filter,
-    capa_of,
-    flags_of,
-    read_filters,
-    split_options,
-    state_of,
-)
+from node.commands.client_filters import SYNTAX, Filter, read_filters, split_options
 from node.commands.help import help_row
 from node.commands.reports import report
 from node.commands.tracking import caching, getredir, tracking, trackinginfo
@@ -37,9 +28,8 @@ from node.engine.requests.replies import encode_text
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
 from node.engine.requests.steps import Steps
 from node.engine.requests.unfinished_text import UnfinishedText
-from node.engine.sockets.census import memory_of
+from node.engine.sockets.client_lines import client_line
 from node.engine.structures.whole_databases import database_of
-from node.recorders.closed_clients import relay_field
 from node.replication.standalone_failover import Phase
 
 if TYPE_CHECKING:
@@ -49,36 +39,9 @@ _AT_ONCE_MAX = 16  # so few clients are listed as they are at one moment
 _INVALID_ID = "ERR Invalid client ID"
 
 
-def describe(session: Session, now_ms: int, asker: Session | None = None) -> str:
-    """One line of CLIENT LIST.
-
-    Args:
-        now_ms: the engine's monotonic clock.
-        asker: the client whose command is running.
-    """
-    pending_bytes, output_bytes = session.output_pending_bytes, session.output_capacity_bytes
-    query_bytes, input_bytes = session.query_buffered_bytes, session.query_capacity_bytes
-    state = state_of(session)
-    channels, patterns, shard_channels = state.subscriptions
-    finished = session.command_count - (session is asker or session.blocked)
-    return (
-        f"id={session.id} addr={session.address} laddr={session.local_address} fd={session.fd}"
-        f" name={shown(session.name)} age={max(0, now_ms - session.created_ms) // 1000}"
-        f" idle={max(0, now_ms - session.active_ms) // 1000} flags={flags_of(session, state)}"
-        f" db={session.database_number}"
-        f" sub={channels} psub={patterns} ssub={shard_channels} multi={session.queued_count}"
-        f" watch={state.watched_count}"
-        f" qbuf={query_bytes} qbuf-free={input_bytes - query_bytes} argv-mem={session.argument_bytes}"
-        f" multi-mem={session.queued_bytes} rbs={output_bytes} rbp={pending_bytes} obl={pending_bytes}"
-        f" oll=0 omem=0 tot-mem={sys.getsizeof(session) + memory_of(session)}"
-        f" events={'rw' if pending_bytes and session.fd >= 0 else 'r'} cmd={session.last_command}"
-        f" user={shown(session.user.name)}"
-        f" redir={state.redirect_id} resp={session.resp}"
-        f" lib-name={shown(session.library_name)} lib-ver={shown(session.library_version)}"
-        f" io-thread=0 tot-net-in={session.input_bytes} tot-net-out={session.output_bytes}"
-        f" tot-cmds={finished}{relay_field(session)}"
-        f"{' capa=r' if capa_of(session) else ''}"  # some clients refuse fields that they do not know
-    )
+def describe(session: Session, now_ms: int) -> str:
+    """Its line of CLIENT LIST, for a log. `now_ms`: the engine's monotonic clock."""
+    return shown(client_line(session, now_ms)).removesuffix("\n")
 
 
 def check_name(name: bytes) -> bytes:
@@ -100,6 +63,11 @@ def listing(session: Session, args: list[bytes]) -> Reply:
     """CLIENT LIST [filter ...], or CLIENT LIST CLOSED."""
     if len(args) == 3 and args[2].lower() == b"closed":
         return Verbatim(b"txt", process_of(session).meter.closed_clients.lines())
+
+    sessions = process_of(session).pump.sessions
+    if len(args) == 2 and len(sessions) <= _AT_ONCE_MAX:  # steps would cost more than the lines
+        listed = filter(read_filters(session, ()), map(sessions.__getitem__, sorted(sessions)))
+        return Verbatim(b"txt", b"".join([_line(other, session) for other in listed]))
     return report(session, _listing_reply(session, listing_steps(session, args)), may_be_long=True)
 
 
@@ -299,7 +267,7 @@ def kill(session: Session, args: list[bytes]) -> Reply:
 
 
 def _line(session: Session, asker: Session) -> bytes:
-    return as_bytes(f"{describe(session, asker.engine.monotonic_now_ms, asker)}\n")
+    return client_line(session, asker.engine.monotonic_now_ms, asker)
 
 
 _client = partial(command, group="connection", categories="connection")

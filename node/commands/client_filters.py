@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.context import process_of
 from node.engine.memory.checkpoints import with_checkpoints
-from node.engine.requests.connection_state import ConnectionState
-from node.engine.requests.reply import ROUTER_NAME, CommandError
+from node.engine.requests.reply import CommandError
+from node.engine.sockets.client_lines import capa_of, flags_of, state_of
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -48,21 +48,6 @@ SYNTAX: Final = (
     *(f"NOT-{name.upper()} not-{name}:string" for name in (*_TEXTS, *_LETTERS, "type")),
     *("NOT-DB not-db:integer", "NOT-ID not-id:integer..."),
 )
-
-
-def state_of(session: Session) -> ConnectionState:
-    """For a client of a proxy, that is the state of its node connections."""
-    tracker = session.tracking
-    return getattr(session, "state_at_nodes", None) or ConnectionState(
-        session.subscriptions.counts() if session.subscriptions else (0, 0, 0),
-        session.monitors,
-        session.watching_count,
-        session.blocked and session.steps is None,
-        -1 if tracker is None else tracker.redirect_id,
-        tracker is not None and tracker.prefixes is not None,
-        session.import_source,
-        tracker is not None and tracker.broken,
-    )
 
 
 def split_options(words: list[bytes], id_error: str) -> Iterator[tuple[str, list[bytes]]]:
@@ -156,11 +141,6 @@ def _yes_or_no(word: bytes) -> bool:
     return word.lower() == b"yes"
 
 
-def capa_of(session: Session) -> str:
-    """What the client has announced with CLIENT CAPA. A proxy's connection is redirected without that."""
-    return "" if session.redirect is None or session.name == ROUTER_NAME else "r"
-
-
 def _type_of(session: Session) -> str:
     """normal, pubsub, replica (one of our replicas) or master (our primary)."""
     if session.receives_stream:
@@ -177,23 +157,3 @@ def _is_subscriber(session: Session) -> bool:
 def _is_authenticated(session: Session) -> bool:
     """Whether the client has logged in, or does not have to."""
     return session.authenticated or session.engine.default_user.open or not session.is_client
-
-
-def flags_of(session: Session, state: ConnectionState) -> str:
-    """The `flags` field of CLIENT LIST."""
-    return (
-        ("O" if state.monitors else "")
-        + ("S" if session.receives_stream else "")
-        + ("M" if session.apply_stream else "")
-        + ("P" if any(state.subscriptions) else "")
-        + ("x" if session.in_transaction else "")
-        + ("b" if state.is_blocked else "")
-        + ("" if state.redirect_id < 0 else "t" + "R" * state.is_redirect_broken + "B" * state.broadcasts)
-        + ("d" if session.watch_broken else "")
-        + ("c" if session.closing else "")
-        + ("U" if session.address.startswith(("unixsocket", "/")) else "")
-        + ("r" if session.readonly_mode else "")
-        + ("e" if session.no_evict else "")
-        + ("T" if session.no_touch else "")
-        + ("I" if state.imports else "")
-    ) or "N"

@@ -31,7 +31,7 @@ from node.cluster.member import ClusterMember
 from node.cluster.member_node import ClusterNode
 from node.cluster.recovery import enter_recovered, survivor_report
 from node.cluster.replies import (
-    info_fields,
+    info_text,
     is_hidden,
     is_shown,
     leads,
@@ -289,14 +289,14 @@ def nodes(session: Session, _args: list[bytes]) -> Reply:
 def info(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
     statistics = member.service.statistics()
-    fields = info_fields(
+    text = info_text(
         member.health.as_shown(member.topology),
         member.id,
         ok=member.health.ok,
         messages_sent=statistics.datagrams_out,
         messages_received=statistics.datagrams_in,
     )
-    return Verbatim(b"txt", "".join(f"{name}:{value}\r\n" for name, value in fields).encode())
+    return Verbatim(b"txt", text)
 
 
 def myid(session: Session, _args: list[bytes]) -> Reply:

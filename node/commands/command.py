@@ -16,7 +16,7 @@ from node.engine.requests.steps import Steps, in_slices
 from node.engine.structures.module_types import MODULES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from node.engine.requests.registry import Command
     from node.engine.requests.session import Session
@@ -27,16 +27,26 @@ def everything(session: Session, _args: list[bytes]) -> Reply:
     return _when_encoded(session, _whole_table(tuple(session.engine.registry.commands()))[0])
 
 
-def _when_encoded(session: Session, reply: Constant) -> Reply:
-    return session.reply_in_steps(in_slices(reply.prepare(session.resp)))
+def _when_encoded(session: Session, reply: Reply, constants: Iterable[Constant] = ()) -> Reply:
+    """A handler's result: this reply, which is a Constant or has those within it."""
+    constants = [reply] if isinstance(reply, Constant) else constants
+    missing = [each for each in dict.fromkeys(constants) if not each.is_ready(session.resp)]
+    return session.reply_in_steps(in_slices(_prepare(reply, missing, session.resp))) if missing else reply
+
+
+def _prepare(reply: Reply, constants: list[Constant], resp: int) -> Steps[Reply]:
+    for each in constants:
+        yield from each.prepare(resp)
+    return reply
 
 
 @lru_cache(maxsize=2)  # a router has a second table for its Sentinel port
-def _whole_table(rows: tuple[Command, ...]) -> tuple[Constant, Constant]:
-    """The replies of COMMAND and COMMAND DOCS, which many clients ask for on each new connection."""
+def _whole_table(rows: tuple[Command, ...]) -> tuple[Constant, Constant, Constant]:
+    """The replies of COMMAND, COMMAND DOCS and COMMAND LIST, which clients ask for on each new connection."""
     return (
         Constant(lambda: Rows(_describe_lazily, [row.spec for row in rows])),
         Constant(lambda: Rows(_document_lazily, {row.name.encode(): row.spec for row in rows})),
+        Constant(lambda: [spec.name.encode() for row in rows for spec in (row.spec, *row.spec.subcommands)]),
     )
 
 
@@ -48,14 +58,9 @@ def info(session: Session, args: list[bytes]) -> Reply:
     """COMMAND INFO: the named rows, with null for an unknown name. Without names, all rows."""
     if len(args) == 2:
         return everything(session, args)
-    found = [_find(session, name) for name in with_checkpoints(args[2:])]
-    return session.reply_in_steps(in_slices(_descriptions(found, session.resp)))
-
-
-def _descriptions(found: list[Command | None], resp: int) -> Steps[Reply]:
-    for row in filter(None, dict.fromkeys(found)):
-        yield from _description(row).prepare(resp)
-    return [None if row is None else _description(row) for row in found]
+    rows = [_find(session, name) for name in with_checkpoints(args[2:])]
+    found = [None if row is None else _description(row) for row in rows]
+    return _when_encoded(session, found, filter(None, found))
 
 
 @lru_cache(maxsize=1024)  # room for all rows, so that a long request describes none twice
@@ -67,16 +72,24 @@ def docs(session: Session, args: list[bytes]) -> Reply:
     """COMMAND DOCS: a map by name. Unknown names are left out."""
     if len(args) == 2:
         return _when_encoded(session, _whole_table(tuple(session.engine.registry.commands()))[1])
-    found = [_row(session, name) for name in with_checkpoints(args[2:])]
-    return _when_encoded(session, Constant(partial(Rows, _document_lazily, _by_name(found))))
+    rows = [_find(session, name) for name in with_checkpoints(args[2:])]
+    found = {row.name.encode(): _documentation(row) for row in dict.fromkeys(rows) if row is not None}
+    return _when_encoded(session, found, found.values())
 
 
-def _by_name(specs: Sequence[CommandSpec | None]) -> dict[bytes, CommandSpec]:
-    return {spec.name.encode(): spec for spec in specs if spec is not None}
+@lru_cache(maxsize=1024)
+def _documentation(row: Command) -> Constant:
+    return Constant(partial(_document_lazily, row.spec))
+
+
+def _by_name(specs: Sequence[CommandSpec]) -> dict[bytes, CommandSpec]:
+    return {spec.name.encode(): spec for spec in specs}
 
 
 def listing(session: Session, args: list[bytes]) -> Reply:
     """COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]: names only."""
+    if len(args) == 2:
+        return _when_encoded(session, _whole_table(tuple(session.engine.registry.commands()))[2])
     return list_names(session, _read_filter(args))
 
 
@@ -87,8 +100,6 @@ def list_names(session: Session, fits: Callable[[CommandSpec], bool]) -> Reply:
 
 def _read_filter(args: list[bytes]) -> Callable[[CommandSpec], bool]:
     match [word.lower() for word in args[2:4]], args[4:]:
-        case [], []:
-            return lambda _: True
         case [b"filterby", b"module"], [name]:
             groups = [each.group for each in MODULES if each.name.encode() == name]
             return lambda spec: spec.group in groups

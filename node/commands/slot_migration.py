@@ -257,14 +257,15 @@ ALWAYS: Final = 2  # this many METRICS are available without cluster-slot-stats-
 def slot_stats(session: Session, args: list[bytes]) -> Reply:
     """CLUSTER SLOT-STATS SLOTSRANGE start end, or ORDERBY metric [LIMIT n] [ASC | DESC], for our slots."""
     role = shard_role_of(session)
-    owned = slots_in(role.topology.ranges_of(role.election.shard.id))
+    owned = role.topology.ranges_of(role.election.shard.id)
     used = used_databases(session.engine.keyspace)
     match [word.lower() for word in args[2:]]:
         case [b"slotsrange", first, last]:
             low, high = read_slot(first), read_slot(last)
             if low > high:
                 raise CommandError(f"ERR Start slot number {low} is greater than end slot number {high}")
-            return [_row(session, used, slot) for slot in with_checkpoints(owned) if low <= slot <= high]
+            asked = slots_in(tuple((max(low, begin), min(high, end)) for begin, end in owned))
+            return [_row(session, used, slot) for slot in with_checkpoints(asked)]
         case [b"orderby", name, *more]:
             metric, limit, rising = shown(name), SLOT_COUNT, False
             options = with_checkpoints(more)
@@ -284,7 +285,7 @@ def slot_stats(session: Session, args: list[bytes]) -> Reply:
             if metric not in METRICS[: None if measured else ALWAYS]:
                 raise CommandError("ERR Unrecognized sort metric for ORDERBY.")
             place = METRICS.index(metric)
-            found = [(_costs(session, used, slot)[place], slot) for slot in with_checkpoints(owned)]
+            found = [(_costs(session, used, slot)[place], slot) for slot in with_checkpoints(slots_in(owned))]
             found.sort(key=lambda each: (each[0] if rising else -each[0], each[1]))
             return [_row(session, used, slot) for _, slot in with_checkpoints(found[:limit])]
     raise CommandError(SYNTAX_ERROR)

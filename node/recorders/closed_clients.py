@@ -7,24 +7,17 @@ from typing import TYPE_CHECKING, Final
 
 from client.resp import as_bytes
 from node.engine.requests.reply import POLL_NAME
+from node.engine.sockets.client_lines import relay_field
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 KEPT: Final = 256
 NAME_BYTES_MAX: Final = 200
-# In Session.notes of a client that a router relays: the port by which the node knows it.
-RELAY_PORT_NOTE: Final = "relay port"
 _LINE: Final = (
     b"number=%d id=%d addr=%b laddr=%b name=%b cmd=%b user=%b lib-name=%b lib-ver=%b"
     b" tot-net-in=%d tot-net-out=%d tot-cmds=%d%b\n"
 )
-
-
-def relay_field(session: Session) -> str:
-    """The last field of a relayed client in CLIENT LIST; '' for other clients."""
-    port = session.notes and session.notes.get(RELAY_PORT_NOTE)
-    return f" relay-port={port}" if port else ""
 
 
 class ClosedClients:

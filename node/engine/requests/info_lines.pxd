@@ -12,6 +12,8 @@ cdef class Lines:
 
     cdef bytes text(self)
     cdef int put(self, Span piece) except -1  # as it is
+    cdef int count(self, str label, int64_t number) except -1  # these two add a part of a line
+    cdef int word(self, str label, object text) except -1
     cdef int number(self, str name, int64_t value) except -1
     cdef int decimal(self, str name, double value, int places=*) except -1
     cdef int percent(self, str name, double share) except -1

@@ -128,17 +128,25 @@ cdef class Lines:
         _append_value(&self._text, value)
         return buf_append(&self._text, b"\r\n", 2)
 
+    cdef int count(self, str label, int64_t number) except -1:
+        _append_text(&self._text, label)
+        return _append_number(&self._text, number)
+
+    cdef int word(self, str label, object text) except -1:
+        _append_text(&self._text, label)
+        if type(text) is bytes:
+            return buf_append(&self._text, PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
+        return _append_text(&self._text, <str?> text)
+
     cdef int command(self, str name, int64_t calls, double spent_us, int64_t rejected, int64_t failed) except -1:
-        cdef Buf *text = &self._text
-        _append_text(text, "cmdstat_")
-        _append_name(text, name)
-        _append_count(text, "calls=", calls)
-        _append_count(text, ",usec=", llrintl(spent_us))
-        _append_text(text, ",usec_per_call=")
-        _append_decimal(text, spent_us / max(calls, 1), 2)
-        _append_count(text, ",rejected_calls=", rejected)
-        _append_count(text, ",failed_calls=", failed)
-        return buf_append(text, b"\r\n", 2)
+        self.word("cmdstat_", name)
+        self.count(":calls=", calls)
+        self.count(",usec=", llrintl(spent_us))
+        _append_text(&self._text, ",usec_per_call=")
+        _append_decimal(&self._text, spent_us / max(calls, 1), 2)
+        self.count(",rejected_calls=", rejected)
+        self.count(",failed_calls=", failed)
+        return buf_append(&self._text, b"\r\n", 2)
 
     cpdef add(self, object fields):
         """Adds finished lines, or a line for each pair of name and value. A bool is 1 or 0, other values are as in an f-string."""
@@ -225,11 +233,6 @@ def commandstats_lines(list commands not None, double ticks_per_us):
             spent_us = command.ticks / ticks_per_us if ticks_per_us else 0
             lines.command(command.name, command.calls, spent_us, command.rejected, command.failed)
     return lines.text()
-
-
-cdef int _append_count(Buf *lines, str label, int64_t count) except -1:
-    _append_text(lines, label)
-    return _append_number(lines, count)
 
 
 def latency_line(Command command not None, list percents not None, double ticks_per_us):

@@ -156,6 +156,10 @@ class Constant:
             at_once(self.prepare(resp))
         return self._encoded[resp]
 
+    def is_ready(self, resp: int) -> bool:
+        """Whether `encoded` has nothing left to do."""
+        return resp in self._encoded
+
     def prepare(self, resp: int) -> Steps[Constant]:
         """Does the work of `encoded` in steps."""
         if resp not in self._encoded:

@@ -10,9 +10,10 @@ from urllib.parse import unquote
 import pytest
 from redis._parsers.helpers import parse_cluster_info
 
+from client.topology import parse_fields
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
-from node.cluster.replies import info_fields, leads, nodes_text, shards_reply, shown_members, slots_reply
+from node.cluster.replies import info_text, leads, nodes_text, shards_reply, shown_members, slots_reply
 from node.slots.shard_ids import shard_id_of
 
 P, Q, R, ROUTER, LONER = ("p" * 40, "q" * 40, "r" * 40, "f" * 40, "e" * 40)
@@ -21,6 +22,11 @@ P, Q, R, ROUTER, LONER = ("p" * 40, "q" * 40, "r" * 40, "f" * 40, "e" * 40)
 def member(member_id: str, port: int, **more: object) -> MemberView:
     facts: dict[str, object] = {"shard_id": "s", "offset": 7} | more
     return MemberView(member_id, "10.0.0.1", port, port + 10000, **facts)  # type: ignore[arg-type]
+
+
+def info_fields(*args, **options):
+    fields = parse_fields(info_text(*args, **options))
+    return [(name, int(value) if value.isdecimal() else value) for name, value in fields.items()]
 
 
 def topology(**changes: object) -> Topology:

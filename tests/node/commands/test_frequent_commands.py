@@ -32,24 +32,15 @@ def link(node: Node) -> Iterator[socket.socket]:
 
 
 @pytest.mark.parametrize(
-    ("words", "leaves"),
+    "words",
     [
-        *(
-            (words, False)
-            for words in ("TIME", "AUTH default x", "HELLO 3", "WAIT 0 0", "INFO", "COMMAND COUNT")
-        ),
-        *(
-            (words, False)
-            for words in ("CLIENT SETNAME a", "CLIENT SETINFO LIB-VER 1", "CONFIG GET hz", "QUIT")
-        ),
-        ("CONFIG SET hz 10", True),
+        *("TIME", "AUTH default x", "HELLO 3", "WAIT 0 0", "INFO", "COMMAND COUNT", "SLOWLOG LEN"),
+        *("CLIENT SETNAME a", "CLIENT SETINFO LIB-VER 1", "CONFIG GET hz", "CONFIG SET hz 10", "QUIT"),
     ],
 )
-def test_the_pump_returns_to_trio_only_if_a_deadline_may_have_moved(
-    node: Node, link: socket.socket, words: str, leaves: bool
-) -> None:
+def test_the_pump_does_not_return_to_trio_for_a_handler(node: Node, link: socket.socket, words: str) -> None:
     link.sendall(encode_command(*words.split()))
-    assert node.pump.run(LONG_US, 0) is leaves
+    assert not node.pump.run(LONG_US, 0)
     assert link.recv(1) not in (b"-", b"")
 
 

@@ -13,8 +13,8 @@ from node.engine.requests.reply import ROUTER_NAME, CommandError, Status, Verbat
 from tests.support.protocol import request, split_replies
 
 REPORTS = [
-    *(b"ACL LIST", b"ACL CAT read", b"COMMAND LIST", b"COMMAND DOCS client set"),
-    *(b"INFO modules cluster",),
+    *(b"ACL LIST", b"ACL CAT read", b"COMMAND LIST FILTERBY PATTERN *", b"COMMAND DOCS client set"),
+    *(b"INFO modules cluster databases",),
 ]
 CROWD = 300  # their list has several pieces
 
@@ -155,7 +155,7 @@ def test_one_client_list_cannot_multiply_a_long_name_beyond_the_memory_for_clien
 
 def test_a_handover_waits_for_the_writes_behind_an_info(ours, client):
     [session] = ours.pump.sessions.values()
-    session.feed(request([b"INFO"]))
+    session.feed(request([b"INFO", b"ALL"]))
     assert session.steps is not None
     send(client, b"INCR n")
 
