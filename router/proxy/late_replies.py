@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from node.engine.proxy.client_census import borrower_id
 from node.engine.proxy.forwarding import Client
 from node.network.tcp_health import delivered_ago_ms
+from router.proxy import search
 from router.proxy.busy_nodes import BusyNodes
 from router.proxy.dedicated_connections import blocks_ms
 from router.proxy.node_connections import TOO_LONG
@@ -88,5 +89,8 @@ class LateReplies:
 
     def _allowed_ms(self, backend: Backend) -> float:
         client = self._pump.sessions.get(borrower_id(backend))
+        if isinstance(client, Client) and client.last_command in search.READS:
+            return inf
+
         wait = client.node_wait if isinstance(client, Client) else None
         return blocks_ms(wait.words) if wait is not None and backend in wait.backends else 0

@@ -551,10 +551,13 @@ class Proxy:
         elif name in CHANGES:
             self.states.changes.begin(client, hears_writes=any(word.lower() == b"bcast" for word in words))
             self._begin_task(self._change_state, client, name, words)
-        elif not self._try_count(client, name, words):
+        elif not self._try_without_task(client, name, words):
             self._begin_task(self._answer, client, name, words)
 
-    def _try_count(self, client: Client, name: str, words: list[bytes]) -> bool:
+    def _try_without_task(self, client: Client, name: str, words: list[bytes]) -> bool:
+        if name in search.READS:
+            return search.try_at_once(client, self.states.of(client), words)
+
         is_wait = RULES[name] == "written_shards"
         return is_wait and self._confirmations.try_count(Request(client, self.states.of(client), name, words))
 

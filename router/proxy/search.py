@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from client.resp import encode_command
 from node.commands import all_commands
 from node.engine.proxy.backends import UNSENT
+from node.engine.proxy.searches import try_search
 from node.engine.structures.whole_databases import home_of
 from router.proxy.attempts import Attempts
 from router.proxy.dedicated_connections import send_and_watch
@@ -26,10 +27,19 @@ if TYPE_CHECKING:
 
 COMMANDS: Final = frozenset(spec.name for spec in all_commands() if spec.group == "search")
 WRITES: Final = COMMANDS.intersection(spec.name for spec in all_commands() if "write" in spec.flags)
+READS: Final = COMMANDS - WRITES - {"ft.cursor"}  # any primary can answer these, and more than once
 # After CLUSTERDOWN, the voters may still decide the change.
 NOT_WRITTEN: Final = tuple(each for each in REFUSALS if each != b"-CLUSTERDOWN ")
 NO_CURSOR: Final = b"-ERR Cursor not found"  # one node has the cursor, so the others are asked too
 NO_INDEX: Final = b"-ERR Index with name "  # they learn of an index from a transaction only after the vote
+
+
+def try_at_once(client: Client, links: NodeConnections, words: list[bytes]) -> bool:
+    """Sends one of READS without a task, which would cost more than most searches. If not, call `forward`."""
+    slots = (home_of(links.identity.database),) if links.identity.whole else links.routes.slots
+    if not slots or links.identity.tracking:  # a task keeps invalidations and replies in order
+        return False
+    return try_search(client, slots[(client.id + client.command_count) % len(slots)], words)
 
 
 async def forward(
@@ -52,9 +62,10 @@ async def forward(
     turn = client.id + client.command_count
     refusal = b"-CLUSTERDOWN no node has taken the request for %d ms\r\n" % timeout_ms
     asked: dict[Address, bytes] = {}  # the replies of those that lack the cursor
+    reply = _first_reply(client, links)
     while True:
         turn += 1
-        if links.owners:
+        if reply is None and links.owners:
             owner = None if home is None or asked else links.owner(home)
             address = owner or links.owners[turn % len(links.owners)]
             reply = await _ask(pump, links, address, request)
@@ -63,20 +74,30 @@ async def forward(
                 asked[address] = reply
                 if asked.keys() >= set(links.owners):
                     return next(iter(asked.values()))
+                reply = None
                 continue
 
-            if reply in BROKEN:
-                if reply != UNSENT and (error := suspect_error([words])):
-                    return error
-                changes_state = writes or name == "ft.cursor"  # a cursor may have moved on
-                if changes_state and reply != UNSENT:
-                    raise Broken
-            elif reply.startswith(NOT_WRITTEN if writes else REFUSALS):
-                refusal = reply
-            else:
+        if reply is not None and reply not in BROKEN:
+            if not reply.startswith(NOT_WRITTEN if writes else REFUSALS):
                 return reply
+            refusal = reply
+        elif reply not in (None, UNSENT):
+            if error := suspect_error([words]):
+                return error
+            if writes or name == "ft.cursor":  # a cursor may have moved on
+                raise Broken
+
+        reply = None
         if not await attempts.again():
             return refusal
+
+
+def _first_reply(client: Client, links: NodeConnections) -> bytes | None:
+    """The error, or one of BROKEN, with which `try_at_once` has ended. None if it has sent nothing."""
+    if (first := client.take_attempt()) is None:
+        return None
+    links.give_back(first.backend)
+    return first.replies[0]
 
 
 async def _ask(pump: Pump, links: NodeConnections, address: Address, request: bytes) -> bytes:

@@ -86,6 +86,12 @@ async def test_steady_work_starts_no_task_and_dials_nothing(shard, monkeypatch):
     assert await pipeline(shard.address, "SELECT 1", "GET k") == [b"OK", b"2"]
 
 
+async def test_a_search_starts_no_task(shard, monkeypatch):
+    client = await shard.connect()
+    monkeypatch.delitem(shard.router.proxy._ways, "search")
+    assert await say(client, "FT._LIST|FT._LIST") == []
+
+
 async def test_the_result_of_a_job_takes_few_python_calls(shard):
     waiter, worker = await shard.connect(), await shard.connect()
     calls = []

@@ -51,6 +51,15 @@ async def test_a_command_that_may_take_long_outlasts_the_timeout(cluster, line):
     assert await cluster.outcome() == 7
 
 
+@pytest.mark.parametrize(
+    ("reply", "outcome"), [(b"-TRYAGAIN later\r\n", "1"), (b"-ERR no index\r\n", "no index")]
+)
+async def test_a_search_is_sent_again_only_after_a_refusal(cluster, reply, outcome):
+    cluster.replies["a"] = [reply]
+    await cluster.send("FT.SEARCH index *")
+    assert outcome in str(await cluster.outcome())
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize("line", ["INCR k", "BRPOP k 0.01", "WAIT 1 10"])
 async def test_a_standstill_of_all_machines_does_not_count_towards_the_timeout(cluster, line):

@@ -1,0 +1,3 @@
+from node.engine.proxy.pipeline import Pipeline
+
+def try_search(client: Pipeline, slot: int, words: list[bytes]) -> bool: ...
