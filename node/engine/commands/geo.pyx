@@ -4,7 +4,7 @@ A place is a member of an ordinary sorted set, with its cell in a fine grid as t
 score ranges of at most nine coarse cells, and keeps the places that lie within its shape.
 """
 
-from libc.stdint cimport int64_t, uint8_t
+from libc.stdint cimport INT64_MAX, int64_t, uint8_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memset
 
@@ -35,7 +35,7 @@ from node.engine.requests.resp cimport resp_line
 from node.engine.memory.decimals cimport DECIMAL_BYTES_MAX, write_decimal, write_places
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of, span_to_int64
-from node.engine.structures.zset cimport Sorted, Walk, sorted_between_scores, sorted_score, walk_begin, walk_next
+from node.engine.structures.zset cimport Sorted, Walk, sorted_between_scores, sorted_is_empty, sorted_score, walk_begin, walk_next
 from node.engine.commands.zset_edit cimport double_at, sorted_at
 from node.engine.commands.zset_commands cimport COUNT_CHANGED, ONLY_NEW, ONLY_OLD, add_scores
 
@@ -294,7 +294,7 @@ cdef bint _read_options(Session s, Search *search, const Sorted *zset, int index
             index += 1
         elif named and not has_place and left >= 1 and span_is(word, "FROMMEMBER"):
             # If the key is missing, keep parsing, because errors in later arguments must still be reported.
-            if zset.count > 0 and not _member_place(s, zset, index + 1, &search.shape.center):
+            if not sorted_is_empty(zset) and not _member_place(s, zset, index + 1, &search.shape.center):
                 return False
             has_member = True
             index += 1
@@ -355,7 +355,7 @@ cdef int64_t _find(const Search *search, const Sorted *zset, Buf *into) except -
     cdef Found found
     for at in range(cell_count):
         cell_scores(cells[at], &low, &high)
-        sorted_between_scores(zset, low, False, high, True, &first, &behind)
+        sorted_between_scores(zset, low, False, high, True, INT64_MAX, &first, &behind)
         if first == behind:
             continue
         walk_begin(&walk, zset, first, False)
@@ -430,7 +430,7 @@ cdef int _search(Session s, Search *search, const Sorted *zset) except -1:
     if search.count > 0 and search.order == ORDER_ANY and not search.any:
         search.order = ORDER_NEAREST  # COUNT without an order means the nearest places
     try:
-        if zset.count > 0:
+        if not sorted_is_empty(zset):
             count = _find(search, zset, &buf)
         found = <Found *> buf.data
         buf_reserve(&order, count * <Py_ssize_t> sizeof(Sortable))
@@ -486,7 +486,7 @@ cdef int _radius_search(Session s, bint by_member, bint may_store) except -1:
     if not sorted_at(s, 1, &zset):
         return 0
     if by_member:
-        if zset.count > 0:
+        if not sorted_is_empty(&zset):
             if not _member_place(s, &zset, 2, &search.shape.center) or not _radius_at(s, 3, &search.shape):
                 return 0
     elif not _place_at(s, 2, &search.shape.center) or not _radius_at(s, 4, &search.shape):

@@ -10,7 +10,7 @@ from libc.stdlib cimport free, malloc
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_key, entry_run
-from node.engine.memory.run cimport Item, item_text, run_next, run_skip
+from node.engine.memory.run cimport Item, item_text, run_at, run_next, run_skip
 from node.engine.data.sample cimport sample_below, sample_one, sample_several
 from node.engine.commands.scan cimport scan_begin_members, scan_members, scan_reply, scan_wants
 from node.engine.memory.table cimport GATHER_MAX
@@ -122,9 +122,13 @@ cdef const uint8_t *draw_place(Session s, const uint8_t **places, int64_t drawn,
 
 
 cdef int reply_picked_of_run(Session s, Span run, int64_t live, int64_t wanted, bint paired, bint with_values) except -1:
-    cdef const uint8_t **places = places_in_run(run, live, paired)
+    cdef const uint8_t **places
     cdef const uint8_t *at
     cdef int64_t index
+    if abs(wanted) == 1:
+        return _reply_at(s, run_at(run, sample_below(s.keyspace, live) << paired), run.at + run.len_bytes, with_values)
+
+    places = places_in_run(run, live, paired)
     try:
         for index in range(abs(wanted)):
             if wanted < 0:

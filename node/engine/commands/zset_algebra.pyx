@@ -15,12 +15,9 @@ from node.engine.memory.buf cimport Buf, buf_free
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_INT,
-    ENCODING_RAW,
     TYPE_SET,
     TYPE_ZSET,
     Entry,
-    entry_encoding,
-    entry_run,
     entry_set_int64,
     entry_type,
 )
@@ -45,7 +42,7 @@ from node.engine.structures.zset cimport (
     Zset,
     double_bits,
     member_score,
-    pair_find,
+    sorted_count,
     sorted_open,
     sorted_score,
     walk_begin,
@@ -198,15 +195,12 @@ cdef inline double _aggregate(int how, double own, double other) noexcept nogil:
 
 # Looks up a member's score in one input. Members of a plain set have the score 1.
 cdef bint _find(Session s, const Source *source, Span member, double *score) noexcept:
-    cdef const uint8_t *following
     cdef Sorted zset
     if source.entry == NULL:
         return False
     if entry_type(source.entry) == TYPE_SET:
         score[0] = 1
         return set_has(s.keyspace, source.entry, member)
-    if entry_encoding(source.entry) == ENCODING_RAW:  # sorted_open would count the run for each member
-        return pair_find(entry_run(source.entry), member, &following, score) != NULL
     sorted_open(&zset, source.entry)
     return sorted_score(&s.keyspace.store, &zset, member, score)
 
@@ -368,7 +362,7 @@ cdef int replicate_sorted(Session s, Key *target) except -1:
     if not s.dirty or s.apply_stream or not s.engine.effects.active:
         return 0
     sorted_open(&zset, s.keyspace.find(s.database, target))
-    left = zset.count
+    left = sorted_count(&zset)
     if left > 0:
         begin_effects(s)
     effect_delete(s, target.name)
@@ -390,9 +384,8 @@ cdef int _answer(Session s, Zset *result, bint with_scores) except -1:
     cdef Sorted zset
     cdef Walk walk
     zset.large = result
-    zset.count = members_count(&result.members)
     zset.run = span_of(NULL, 0)
-    reply_scored_count(s, zset.count, with_scores)
+    reply_scored_count(s, members_count(&result.members), with_scores)
     walk_begin(&walk, &zset, 0, False)
     while walk_next(&walk):
         reply_with_score(s, walk.member, walk.score, with_scores)

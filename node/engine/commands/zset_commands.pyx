@@ -19,6 +19,8 @@ from node.engine.structures.zset cimport (
     Sorted,
     Walk,
     member_score,
+    sorted_count,
+    sorted_is_empty,
     sorted_rank,
     sorted_score,
     walk_begin,
@@ -198,7 +200,7 @@ cdef int _zcard(Session s) except -1:
     cdef Sorted zset
     if not sorted_at(s, 1, &zset):
         return 0
-    return s.reply_int64(zset.count)
+    return s.reply_int64(sorted_count(&zset))
 
 
 cdef int _zscore(Session s) except -1:
@@ -245,7 +247,7 @@ cdef int _rank(Session s, bint back) except -1:
         return s.reply_null_array() if with_score else s.reply_null()
     if with_score:
         s.reply_array(2)
-    s.reply_int64(zset.count - 1 - rank if back else rank)
+    s.reply_int64(sorted_count(&zset) - 1 - rank if back else rank)
     return s.reply_double(score) if with_score else 0
 
 
@@ -266,16 +268,16 @@ cdef int _reply_ranked(Session s, const Sorted *zset, int64_t rank, bint with_sc
     return reply_with_score(s, walk.member, walk.score, with_scores)
 
 
-# Writes `count` distinct random members. The set must have that many.
-cdef int _reply_some(Session s, const Sorted *zset, int64_t count, bint with_scores) except -1:
+# Writes `count` distinct random members of the set's `total`.
+cdef int _reply_some(Session s, const Sorted *zset, int64_t total, int64_t count, bint with_scores) except -1:
     cdef Walk walk
-    cdef int64_t rank, left = zset.count
+    cdef int64_t rank, left = total
     cdef set picked
-    if zset.large != NULL and count < zset.count // NEAR_RANKS:
+    if zset.large != NULL and count < total // NEAR_RANKS:
         picked = set()
         while len(picked) < count:
             checkpoint(LOOKUP_WORK)
-            rank = <int64_t> (s.keyspace.random() % <uint64_t> zset.count)
+            rank = <int64_t> (s.keyspace.random() % <uint64_t> total)
             if rank not in picked:
                 picked.add(rank)
                 _reply_ranked(s, zset, rank, with_scores)
@@ -292,16 +294,16 @@ cdef int _reply_some(Session s, const Sorted *zset, int64_t count, bint with_sco
 
 
 # Writes `count` random members, which may repeat.
-cdef int _reply_repeating(Session s, const Sorted *zset, int64_t count, bint with_scores) except -1:
+cdef int _reply_repeating(Session s, const Sorted *zset, int64_t total, int64_t count, bint with_scores) except -1:
     cdef const uint8_t **places = NULL
     cdef Sorted rest = zset[0]
     cdef int64_t rank, _left
     if zset.large == NULL:  # a run would be walked for each rank
-        places = places_in_run(zset.run, zset.count, True)
+        places = places_in_run(zset.run, total, True)
 
     try:
         for _left in range(count):
-            rank = <int64_t> (s.keyspace.random() % <uint64_t> zset.count)
+            rank = <int64_t> (s.keyspace.random() % <uint64_t> total)
             if places != NULL:
                 rest.run = span_of(places[rank], zset.run.at + zset.run.len_bytes - places[rank])
                 rank = 0
@@ -313,7 +315,7 @@ cdef int _reply_repeating(Session s, const Sorted *zset, int64_t count, bint wit
 
 cdef int _zrandmember(Session s) except -1:
     cdef Sorted zset
-    cdef int64_t count = 0
+    cdef int64_t total, count = 0
     cdef bint with_scores = s.argc == 4
     if s.argc > 2:
         if not picks_wanted(s, &count):
@@ -324,20 +326,22 @@ cdef int _zrandmember(Session s) except -1:
             return s.reply_error("ERR value is out of range")
     if not sorted_at(s, 1, &zset):
         return 0
+
+    total = sorted_count(&zset)
     if s.argc == 2:
-        if zset.count == 0:
+        if total == 0:
             return s.reply_null()
-        return _reply_ranked(s, &zset, <int64_t> (s.keyspace.random() % <uint64_t> zset.count), False)
-    if zset.count == 0 or count == 0:
+        return _reply_ranked(s, &zset, <int64_t> (s.keyspace.random() % <uint64_t> total), False)
+    if total == 0 or count == 0:
         return s.reply_array(0)
     if not picks_fit(s, count):
         return 0
     if count < 0:
         reply_scored_count(s, -count, with_scores)
-        return _reply_repeating(s, &zset, -count, with_scores)
-    count = min(count, zset.count)
+        return _reply_repeating(s, &zset, total, -count, with_scores)
+    count = min(count, total)
     reply_scored_count(s, count, with_scores)
-    return _reply_some(s, &zset, count, with_scores)
+    return _reply_some(s, &zset, total, count, with_scores)
 
 
 # --- scanning --------------------------------------------------------------------------------------------
@@ -362,7 +366,7 @@ cdef int _zscan(Session s) except -1:
     cdef bytes word
     if not scan_cursor(s, 2, &scan) or not sorted_at(s, 1, &zset):
         return 0
-    if zset.count > 0 and not scan_options(s, 3, SCANS_ZSET, &scan):
+    if not sorted_is_empty(&zset) and not scan_options(s, 3, SCANS_ZSET, &scan):
         return 0
     if zset.large == NULL:
         scan.cursor = 0

@@ -9,7 +9,7 @@ from node.engine.memory.entry cimport TYPE_ZSET
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport span_is
-from node.engine.structures.zset cimport Sorted, Walk, sorted_open, walk_begin, walk_next
+from node.engine.structures.zset cimport Sorted, Walk, sorted_count, sorted_count_up_to, sorted_open, walk_begin, walk_next
 from node.engine.commands.list_commands cimport whole_number
 from node.engine.commands.zset_edit cimport Editor, edit_at, edit_close, edit_count, edit_cut
 
@@ -18,10 +18,11 @@ from node.engine.commands.zset_edit cimport Editor, edit_at, edit_close, edit_co
 cdef int _pop_members(Session s, Editor *editor, bint highest, int64_t count, bint nested) except -1:
     cdef Sorted zset
     cdef Walk walk
-    cdef int64_t _left
+    cdef int64_t total, _left
     sorted_open(&zset, editor.entry)
-    count = min(count, zset.count)
-    walk_begin(&walk, &zset, zset.count - 1 if highest else 0, highest)
+    total = sorted_count(&zset) if highest else sorted_count_up_to(&zset, count)
+    count = min(count, total)
+    walk_begin(&walk, &zset, total - 1 if highest else 0, highest)
     for _left in range(count):
         walk_next(&walk)
         if nested:
@@ -29,7 +30,7 @@ cdef int _pop_members(Session s, Editor *editor, bint highest, int64_t count, bi
         s.reply_bulk(walk.member)
         s.reply_double(walk.score)
     try:
-        edit_cut(s.keyspace, editor, zset.count - count if highest else 0, count)
+        edit_cut(s.keyspace, editor, total - count if highest else 0, count)
     finally:
         edit_close(s.keyspace, editor)
     return s.changed(count)

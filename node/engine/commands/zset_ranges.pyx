@@ -3,7 +3,7 @@
 Every range is first converted to a range of ranks (zset.pyx), so all nine forms share the same few lines.
 """
 
-from libc.stdint cimport int64_t
+from libc.stdint cimport INT64_MAX, int64_t
 
 from node.engine.commands.zset_algebra cimport replicate_sorted
 from node.engine.data.builder cimport Builder
@@ -20,6 +20,8 @@ from node.engine.structures.zset cimport (
     Walk,
     sorted_between_scores,
     sorted_between_texts,
+    sorted_count,
+    sorted_count_up_to,
     sorted_open,
     walk_begin,
     walk_next,
@@ -120,26 +122,39 @@ cdef bint _read_range(Session s, Range *wanted, int key_index, int kind, int way
     return _read_ends(s, wanted, key_index + 1, key_index + 2)
 
 
+# How many members from the start of a range of scores can matter.
+cdef inline int64_t _needed(const Range *wanted) noexcept:
+    if wanted.back or wanted.limit < 0 or not 0 <= wanted.offset <= INT64_MAX - wanted.limit:
+        return INT64_MAX
+    return wanted.offset + wanted.limit
+
+
 # Computes the ranks [first, behind) of the range. They count from the front, even for a reverse range.
 cdef void _ranks(const Range *wanted, const Sorted *zset, int64_t *first, int64_t *behind) noexcept:
-    cdef int64_t start, stop
+    cdef int64_t start, stop, count
     if wanted.kind == BY_SCORE:
-        sorted_between_scores(zset, wanted.low, wanted.low_open, wanted.high, wanted.high_open, first, behind)
+        sorted_between_scores(zset, wanted.low, wanted.low_open, wanted.high, wanted.high_open, _needed(wanted), first, behind)
         return
     if wanted.kind == BY_TEXT:
         sorted_between_texts(zset, &wanted.low_text, &wanted.high_text, wanted.back, first, behind)
         return
+
+    if wanted.back or wanted.start < 0 or not 0 <= wanted.stop < INT64_MAX:
+        count = sorted_count(zset)
+    else:
+        count = sorted_count_up_to(zset, wanted.stop + 1)
+
     # The count is not negative, so the sums can't overflow.
-    start = wanted.start + zset.count if wanted.start < 0 else wanted.start
-    stop = wanted.stop + zset.count if wanted.stop < 0 else wanted.stop
+    start = wanted.start + count if wanted.start < 0 else wanted.start
+    stop = wanted.stop + count if wanted.stop < 0 else wanted.stop
     start = max(start, <int64_t> 0)
-    stop = min(stop, zset.count - 1)
+    stop = min(stop, count - 1)
     if start > stop:
         first[0] = 0
         behind[0] = 0
     elif wanted.back:
-        first[0] = zset.count - 1 - stop
-        behind[0] = zset.count - start
+        first[0] = count - 1 - stop
+        behind[0] = count - start
     else:
         first[0] = start
         behind[0] = stop + 1
@@ -210,7 +225,7 @@ cdef bint _is_ambiguous(const Range *wanted, const Sorted *zset) noexcept:
     if wanted.kind != BY_TEXT:
         return wanted.kind == BY_SCORE and not wanted.is_portable
     walk_begin(&lowest, zset, 0, False)
-    walk_begin(&highest, zset, zset.count - 1, False)
+    walk_begin(&highest, zset, sorted_count(zset) - 1, False)
     return walk_next(&lowest) and walk_next(&highest) and lowest.score != highest.score
 
 
@@ -253,6 +268,7 @@ cdef int _count(Session s, int kind) except -1:
     cdef int64_t first = 0, behind = 0
     wanted.kind = kind
     wanted.back = False
+    wanted.limit = -1
     if not _read_ends(s, &wanted, 2, 3) or not sorted_at(s, 1, &zset):
         return 0
     _ranks(&wanted, &zset, &first, &behind)
@@ -275,6 +291,7 @@ cdef int _remove(Session s, int kind) except -1:
     cdef int64_t first = 0, behind = 0
     wanted.kind = kind
     wanted.back = False
+    wanted.limit = -1
     if not _read_ends(s, &wanted, 2, 3) or not edit_at(s, 1, &editor):
         return 0
     sorted_open(&zset, editor.entry)

@@ -67,7 +67,6 @@ cdef void pair_write(uint8_t *at, Span member, double score) noexcept nogil
 cdef struct Sorted:
     Zset *large  # NULL: the set is in the small form, in `run`
     Span run
-    int64_t count
 
 # One bound of a lexicographic range of members.
 cdef struct LexBound:
@@ -75,13 +74,22 @@ cdef struct LexBound:
     bint open  # the range excludes `text`
     Span text
 
+
+cdef inline bint sorted_is_empty(const Sorted *zset) noexcept nogil:
+    return zset.large == NULL and zset.run.len_bytes == 0
+
+
 cdef void sorted_open(Sorted *zset, const Entry *entry) noexcept nogil  # a NULL entry gives an empty set
+# A run has no count, so these walk it. The second stops at `most`, and returns no more than that.
+cdef int64_t sorted_count(const Sorted *zset) noexcept nogil
+cdef int64_t sorted_count_up_to(const Sorted *zset, int64_t most) noexcept nogil
 cdef bint sorted_score(Store *store, const Sorted *zset, Span member, double *score) noexcept nogil
 cdef int64_t sorted_rank(Store *store, const Sorted *zset, Span member, double *score) noexcept nogil  # -1: not there
 # These compute the ranks [first, behind) of the members within both bounds. With `back`, the search starts from the end. That
-# changes the result only for a lexicographic range over members with different scores.
+# changes the result only for a lexicographic range over members with different scores. A range of scores may be cut off after
+# `most` members.
 cdef void sorted_between_scores(
-    const Sorted *zset, double low, bint low_open, double high, bint high_open, int64_t *first, int64_t *behind
+    const Sorted *zset, double low, bint low_open, double high, bint high_open, int64_t most, int64_t *first, int64_t *behind
 ) noexcept nogil
 cdef void sorted_between_texts(
     const Sorted *zset, const LexBound *low, const LexBound *high, bint back, int64_t *first, int64_t *behind
@@ -113,5 +121,6 @@ cdef struct Walk:
     uint32_t window[WALK_WINDOW]  # offsets of pairs, because a run cannot be read backwards
     uint8_t scratch[24]
 
+# Backwards, `rank` must not be beyond the last member.
 cdef void walk_begin(Walk *walk, const Sorted *zset, int64_t rank, bint back) noexcept nogil
 cdef bint walk_next(Walk *walk) noexcept nogil  # False: there are no more

@@ -18,7 +18,6 @@ Ranges of scores and of texts become ranges of ranks first, two descents of the 
 by rank.
 """
 
-from libc.math cimport INFINITY
 from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp
@@ -311,7 +310,7 @@ cdef Zset *zset_from_run(Store *store, Span run) except NULL:
 
 
 cdef bint zset_to_run(Zset *zset, int64_t member_bytes_max, Buf *run) except -1:
-    cdef Sorted large = Sorted(zset, span_of(NULL, 0), members_count(&zset.members))
+    cdef Sorted large = Sorted(zset, span_of(NULL, 0))
     cdef Walk walk
     cdef Py_ssize_t len_bytes
     walk_begin(&walk, &large, 0, False)
@@ -470,15 +469,30 @@ cdef void pair_write(uint8_t *at, Span member, double score) noexcept nogil:
 cdef void sorted_open(Sorted *zset, const Entry *entry) noexcept nogil:
     zset.large = NULL
     zset.run = span_of(NULL, 0)
-    zset.count = 0
     if entry == NULL:
         return
     if entry_encoding(entry) == ENCODING_RAW:
         zset.run = entry_run(entry)
-        zset.count = run_count(zset.run) // 2
     else:
         zset.large = <Zset *> entry_object(entry)
-        zset.count = members_count(&zset.large.members)
+
+
+cdef int64_t sorted_count(const Sorted *zset) noexcept nogil:
+    return sorted_count_up_to(zset, INT64_MAX)
+
+
+cdef int64_t sorted_count_up_to(const Sorted *zset, int64_t most) noexcept nogil:
+    cdef const uint8_t *at = zset.run.at
+    cdef const uint8_t *end = zset.run.at + zset.run.len_bytes
+    cdef int64_t count = 0
+    if zset.large != NULL:
+        return min(members_count(&zset.large.members), most)
+
+    while at != end and count < most:
+        at = run_skip(run_skip(at))
+        count += 1
+    count_run_work(at - zset.run.at)
+    return count
 
 
 cdef bint sorted_score(Store *store, const Sorted *zset, Span member, double *score) noexcept nogil:
@@ -512,28 +526,34 @@ cdef int64_t sorted_rank(Store *store, const Sorted *zset, Span member, double *
     return <int64_t> ordered_rank(&zset.large.order, _order_both, &probe, False)
 
 
-# Counts the scores in a run that are less than `score`; with `after`, less than or equal to it.
-cdef int64_t _run_rank(Span run, double score, bint after) noexcept nogil:
-    cdef const uint8_t *at = run.at
-    cdef const uint8_t *end = run.at + run.len_bytes
-    cdef int64_t rank = 0
+# Drops up to `most` pairs with a score below `score` from the front of `rest`, and counts them. With `after`, also equal ones.
+cdef int64_t _pass_scores(Span *rest, double score, bint after, int64_t most) noexcept nogil:
+    cdef const uint8_t *at = rest.at
+    cdef const uint8_t *end = rest.at + rest.len_bytes
+    cdef const uint8_t *following
+    cdef int64_t count = 0
     cdef Item item
     cdef double own
-    while at != end:
-        at = run_next(run_skip(at), end, &item)
+    while at != end and count < most:
+        following = run_next(run_skip(at), end, &item)
         own = _item_score(&item)
         if own > score or (own == score and not after):
             break
-        rank += 1
-    return rank
+        at = following
+        count += 1
+
+    count_run_work(at - rest.at)
+    rest[0] = span_of(at, end - at)
+    return count
 
 
 cdef void sorted_between_scores(
-    const Sorted *zset, double low, bint low_open, double high, bint high_open, int64_t *first, int64_t *behind
+    const Sorted *zset, double low, bint low_open, double high, bint high_open, int64_t most, int64_t *first, int64_t *behind
 ) noexcept nogil:
+    cdef Span rest = zset.run
     if zset.large == NULL:
-        first[0] = _run_rank(zset.run, low, low_open)
-        behind[0] = zset.count if high == INFINITY and not high_open else _run_rank(zset.run, high, not high_open)
+        first[0] = _pass_scores(&rest, low, low_open, INT64_MAX)
+        behind[0] = first[0] + _pass_scores(&rest, high, not high_open, most)
     else:
         first[0] = <int64_t> ordered_rank(&zset.large.order, _order_scores, &low, low_open)
         behind[0] = <int64_t> ordered_rank(&zset.large.order, _order_scores, &high, not high_open)
@@ -604,7 +624,7 @@ cdef void sorted_between_texts(
 ) noexcept nogil:
     first[0] = 0
     behind[0] = 0
-    if zset.count == 0 or _is_empty_range(low, high):
+    if sorted_is_empty(zset) or _is_empty_range(low, high):
         return
     if zset.large == NULL:
         _run_between_texts(zset, low, high, back, first, behind)
@@ -627,10 +647,11 @@ cdef void walk_begin(Walk *walk, const Sorted *zset, int64_t rank, bint back) no
     walk.marks[0] = WalkMark(0, 0)
     walk.mark_count = 1
     walk.at = NULL
-    if rank < 0 or rank >= zset.count:
+    if rank < 0 or sorted_is_empty(zset):
         walk.rank = -1
     elif walk.large != NULL:
-        ordered_at(&walk.large.order, <uint64_t> rank, &walk.cursor)
+        if not ordered_at(&walk.large.order, <uint64_t> rank, &walk.cursor):
+            walk.rank = -1
     elif not back:
         walk.at = run_at(walk.run, rank * 2)
 
