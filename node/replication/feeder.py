@@ -24,6 +24,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 from operator import attrgetter
 from typing import TYPE_CHECKING, NoReturn
 
@@ -173,6 +174,7 @@ class Feeder:
         self._absent: dict[str, Replica] = {}  # the members that a cut has disconnected, by id
         self._round: _Round | None = None
         self._waiters: list[Waiter] = []
+        self._waits_due_ms: int | None = None  # a tick comes by then, even if that waiter has gone
         self._pinged_ms: int | None = None
         self._refusals_noted: set[str] = set()
         # The offset since which the stream has not used each feature. An entry is deleted when the feature is
@@ -288,7 +290,7 @@ class Feeder:
         deadline_ms = self._clock_ms() + timeout_ms if timeout_ms > 0 else None
         waiter = Waiter(session, offset, deadline_ms, poll, for_disk)
         self._waiters.append(waiter)
-        self._wake()
+        self._wake_for(waiter)
         session.on_resume = lambda _session: self._forget_waiter(waiter)
         session.notes = session.notes or {}
         session.notes[UNBLOCK_NOTE] = lambda with_error: self._end_wait(
@@ -296,6 +298,15 @@ class Feeder:
         )
         self.ask_offsets()
         return BLOCKED
+
+    def _wake_for(self, waiter: Waiter) -> None:
+        """Makes sure of a tick by its deadline. A tick for each WAIT would cost more than the wait."""
+        deadline_ms = waiter.deadline_ms
+        is_sooner = deadline_ms is not None and deadline_ms < (self._waits_due_ms or inf)
+        if is_sooner:
+            self._waits_due_ms = deadline_ms
+        if is_sooner or waiter.for_disk:
+            self._wake()
 
     def end_waits(self) -> None:
         """Ends all waits with an error, because this node has become a replica."""
@@ -411,7 +422,10 @@ class Feeder:
                     session.write(b"\n")
         self._answer_waiters(now_ms)
         due_ms = [on_beat(now_ms + 1000, IDLE_BEAT_MS, late_ms=IDLE_BEAT_MS)]
-        due_ms += [waiter.deadline_ms for waiter in self._waiters if waiter.deadline_ms is not None]
+        if self._waits_due_ms is not None and self._waits_due_ms <= now_ms:
+            deadlines_ms = (each.deadline_ms for each in self._waiters if each.deadline_ms is not None)
+            self._waits_due_ms = min(deadlines_ms, default=None)
+        due_ms += [] if self._waits_due_ms is None else [self._waits_due_ms]
         due_ms += [now_ms + DISK_POLL_INTERVAL_MS for waiter in self._waiters if waiter.for_disk]
         members = [each for each in self.source.attached() if each.epoch >= 0]
         due_ms += [self._check_cut(each, now_ms, pings=pings) for each in members]

@@ -295,6 +295,22 @@ async def test_wait_counts_replicas_that_have_it() -> None:
             assert "WAIT cannot be used with replica" in str(await to_replica(b"WAIT", b"1", b"1"))
 
 
+async def test_each_wait_has_a_tick_by_its_deadline_and_few_wake_the_task(monkeypatch) -> None:
+    async with running(1) as (primary,), clients(primary, primary, primary, primary) as waiting:
+        feeder, wakes = primary.replication.feeder, []
+        now_ms = feeder._clock_ms()
+        monkeypatch.setattr(feeder, "_clock_ms", lambda: now_ms)
+        monkeypatch.setattr(feeder, "_wake", lambda: wakes.append(len(feeder._waiters)))
+        monkeypatch.setattr(primary.replication, "tick", lambda at_ms: at_ms + 1000)
+        for number, timeout_ms in enumerate((b"200", b"300", b"100", b"0")):
+            await waiting[number].send(b"WAIT", b"1", timeout_ms)
+            await until(lambda number=number: len(feeder._waiters) > number)
+
+        assert wakes == [1, 3]
+        assert [feeder.tick(now_ms + each) - now_ms for each in (0, 100, 200)] == [100, 200, 300]
+        assert [await waiting[number].reply() for number in (2, 0)] == [0, 0]
+
+
 async def test_a_client_that_leaves_while_it_waits_is_forgotten() -> None:
     async with running(1) as (primary,):
         async with clients(primary) as (client,):
