@@ -175,7 +175,9 @@ def _take_script(session: Session, mark: int, kind: bytes, text: bytes) -> int:
     own_mark, may_load = scripts_in(session.engine).cache.flush_mark, _may_run(session, "script|load")
     if mark >= own_mark and (may_load or _may_run(session, "eval", text, b"0")) and not is_above_limit():
         with Compiling(session, function=False):
-            shard_scripts.adopt(session.engine, kind if may_load else shard_scripts.EVALED, text)
+            shard_scripts.adopt(
+                session.engine, kind if may_load else shard_scripts.EVALED, text, is_offer=True
+            )
     return own_mark
 
 

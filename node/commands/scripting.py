@@ -47,9 +47,7 @@ def load(session: Session, args: list[bytes]) -> Reply:
     if not session.apply_stream and is_above_limit():
         raise CommandError("OOM 'memory-limit' leaves no room for scripts: see MEMORY DOCTOR")
     with Compiling(session, function=False):
-        digest = scripts_in(session.engine).keep(args[2])
-    shard_scripts.replicate(session.engine, shard_scripts.KEPT, args[2])
-    return digest
+        return shard_scripts.keep(session.engine, args[2])
 
 
 def exists(session: Session, args: list[bytes]) -> Reply:

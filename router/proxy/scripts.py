@@ -121,7 +121,11 @@ class Scripts:
         """The reply to SCRIPT LOAD, given those of all primaries. `flush_count`: when they were asked."""
         reply = all_succeeded(replies)
         if reply.startswith(b"$") and flush_count == self.flush_count:
-            self.add(reply.split()[1], Script(text, KEPT))
+            digest = reply.split()[1]
+            known = self.copies.get(digest)  # a new object would be offered again
+            if known is None or (known.text, known.kind) != (text, KEPT):
+                known = Script(text, KEPT)
+            self.add(digest, known)
         return reply
 
     def on_missing(self, request: bytes) -> None:

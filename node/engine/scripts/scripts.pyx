@@ -292,16 +292,6 @@ cdef class Scripts:
             script.may_publish = text_may_publish(script.body)
         return not script.flags & SCRIPT_NO_WRITES and script.may_publish
 
-    def keep(self, bytes body not None):
-        """SCRIPT LOAD: caches a script until SCRIPT FLUSH, and returns its digest.
-
-        Raises:
-            CommandError: it cannot be compiled.
-        """
-        if self.machine.L == NULL:
-            self.open()
-        return self.cache.add(body, True).name
-
     # -------------------------------------------------------------------------------------------- running
 
     cdef int run(self, Session caller, Script script, int first, int key_count, bint read_only) except -1:

@@ -39,12 +39,29 @@ def replicate(Engine engine not None, bytes kind not None, bytes text=b""):
         engine.context.replication.feeder.append([b"REPLCONF", b"capa", SCRIPTS_FIELD, b"capa", kind + text])
 
 
-def adopt(Engine engine not None, bytes kind not None, bytes text not None):
-    """Applies a change that comes from another member or from a file. A script that finds no room is left out."""
+def keep(Engine engine not None, bytes text not None):
+    """Caches a script until SCRIPT FLUSH, in the whole shard. Returns its digest, or raises CommandError if it cannot be compiled."""
+    cdef ScriptCache cache = scripts_opened(engine).cache
+    cdef Py_ssize_t kept_count = len(cache.by_name) - len(cache.evaled)
+    digest = cache.add(text, True).name
+    if len(cache.by_name) - len(cache.evaled) > kept_count:  # some libraries load a script before each call
+        replicate(engine, KEPT, text)
+    return digest
+
+
+def adopt(Engine engine not None, bytes kind not None, bytes text not None, bint is_offer=False):
+    """Applies a change that comes from another member or from a file. A script that finds no room is left out.
+
+    Args:
+        is_offer: it comes from a router, so the replicas lack it too.
+    """
     if kind == FLUSHED:
         return flush(engine)
     try:
-        scripts_opened(engine).cache.add(text, kind == KEPT)
+        if kind == KEPT and is_offer:
+            keep(engine, text)
+        else:
+            scripts_opened(engine).cache.add(text, kind == KEPT)
     except CommandError as error:
         log.warning("a script of %d bytes is left out: %s", len(text), error.text[:200].decode("utf-8", "replace"))
 

@@ -3,8 +3,8 @@
 import pytest
 
 from bench.harness.samples import rows, sample
+from node.engine.scripts import shard_scripts
 from node.engine.scripts.functions import flush_libraries
-from node.engine.scripts.scripts import scripts_in
 from tests.node.replication.replica_engine import replica
 from tests.support.at_the_limit import is_move
 from tests.support.oracle import Ours, compare_exactly
@@ -21,7 +21,7 @@ def script_calls(ours, flag):
     library = b"#!lua name=l\nredis.register_function{function_name='f', flags={'%b'}," % flag
     assert ours.value(b"FUNCTION", b"LOAD", library + b"callback=function() %b end}" % GET) == b"l"
     ours.call(b"SET", b"x", b"1")
-    digest = scripts_in(ours.engine).keep(body)
+    digest = shard_scripts.keep(ours.engine, body)
     return [[*call, b"1", b"x"] for call in ((b"EVAL", body), (b"EVALSHA", digest), (b"FCALL", b"f"))]
 
 
