@@ -24,9 +24,9 @@ COMMANDS = (
     ),
     _transaction(
         "discard", 1, "noscript loading stale fast allow_busy",
-        internal_flags="while_halted not_queued",
+        internal_flags="while_halted not_queued overtakes",
         since="2.0.0", complexity="O(N) in the number of queued commands",
-        proxy="as_one_server", console="terminal",
+        console="terminal",
         summary="Drops the queued commands and ends the transaction.",
     ),
     _transaction(

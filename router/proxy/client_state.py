@@ -86,6 +86,7 @@ class ClientStates:
         self._of: dict[Pool, NodeConnections] = {}  # all that have not ended, or still have clients
         self._awake: set[NodeConnections] = set()  # those that need the next tick
         self._tracking_count = 0
+        self._valid_tracking: set[Identity] = set()  # a node has accepted these since `forget_steps`
         self._logins: set[Identity] = set()  # the names and passwords in `_of`, and some former ones
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
 
@@ -247,6 +248,7 @@ class ClientStates:
 
     def forget_steps(self) -> None:
         """The same change may now lead to another pool."""
+        self._valid_tracking.clear()
         for pool in self._of:
             pool.successors.clear()
 
@@ -319,11 +321,17 @@ class ClientStates:
         for monitor in list(self._monitors.values()):
             monitor.check_routes()
 
-    async def check_greeting(self, links: NodeConnections, identity: Identity) -> None:
-        """Raises LoginRefused if a node refuses a connection with this identity."""
-        for address in () if identity in self._joinable else links.owners[:1]:
-            if address not in self.silent and not await links.accepts(address, identity):
-                self.silent.add(address, links)
+    async def check_greeting(self, links: NodeConnections, identity: Identity) -> bool:
+        """Whether a node accepts a connection with this identity. Raises LoginRefused if it refuses."""
+        if identity in self._joinable:
+            return True
+        if not links.owners or (address := links.owners[0]) in self.silent:
+            return False
+
+        is_accepted = await links.accepts(address, identity)
+        if not is_accepted:
+            self.silent.add(address, links)
+        return is_accepted
 
     # --- logins ---------------------------------------------------------------------------------------
 
@@ -502,11 +510,21 @@ class ClientStates:
         await self.redirects.check(words)
         links = self.of(client)
         said = client_tracking.tracked(links.identity.tracking, words)
-        await self.check_greeting(links, replace(links.identity, tracking=said, owner=client.id))
+        await self._check_tracking(links, replace(links.identity, tracking=said, owner=client.id))
         self.change(client, tracking=client_tracking.still_valid(said), owner=client.id)
         await self.of(client).begin_tracking(self.silent)
         if links.identity.broadcasts and links is not self.of(client):
             self.of(client).forget_copies()  # no node has announced the changes in between
+
+    async def _check_tracking(self, links: NodeConnections, identity: Identity) -> None:
+        """Raises LoginRefused for wrong options. Libraries send the same ones on each connection."""
+        options = replace(identity, owner=0)
+        if options in self._valid_tracking:
+            return
+
+        is_accepted = await self.check_greeting(links, identity)
+        if is_accepted and not (identity.broadcasts or identity.redirects):  # those depend on other clients
+            self._valid_tracking.add(options)
 
     def stop_tracking(self, client: Client) -> None:
         """CLIENT TRACKING OFF."""

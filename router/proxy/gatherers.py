@@ -45,6 +45,9 @@ def gatherers(scripts: Scripts, batches: Batches, dump: DumpCommands | None) -> 
 
 
 def _by_row(spec: CommandSpec) -> Gatherer | None:
+    if spec.proxy == "named_slot" and "write" not in spec.flags:
+        return slot_commands.gather_named_slot
+
     name = spec.fan_out or "any_primary"
     if rule_of(spec) != "all_primaries" or name not in JOINS_OF_READS or "admin" in spec.flags:
         return None

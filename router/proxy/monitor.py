@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 # A line's source, its command, and its second word if that could be a subcommand.
 LINE: Final = re.compile(rb'\+\S+ \[\d+ (.*?)\] "([^"]*)"(?: "([\w-]{1,40})")?')
+OF_TRANSACTIONS: Final = ("multi", "discard")  # a node shows a transaction, if it gets one
 PROBE: Final = re.compile(rb'[^"]*"UNLINK" "%b[0-9a-f]{32}"\r\n' % PROBE_PREFIX.encode())
 
 
@@ -48,7 +49,7 @@ ANSWERED_BY_ROUTER: Final = {
     name: spec
     for name, spec in commands_by_name().items()
     if _is_answered_by_router(spec) and "admin" not in spec.flags
-    if name not in ("multi", "discard")  # a node shows MULTI with its transaction, and DISCARD goes with it
+    if name not in OF_TRANSACTIONS
 }
 
 
@@ -145,7 +146,7 @@ class Monitor:
         if not is_plain(session) or session is self._client:  # a line must not split its own reply
             return
         is_ours = not session.is_metered or session.user.name == session.engine.members_user
-        if not is_ours and _read(line)[1] != "multi":  # a node shows that, with the rest of the transaction
+        if not is_ours and _read(line)[1] not in OF_TRANSACTIONS:
             self._pass_on(line)
 
     def _pass_on(self, line: bytes) -> None:

@@ -578,9 +578,6 @@ class Proxy:
     def _own(self, client: Client, name: str, words: list[bytes]) -> None:
         """Answers with the router's own command handler."""
         try:
-            if name == "discard":
-                client.discard_transaction()
-                return client.finish(b"+OK\r\n")
             if name == "debug" and words[1].lower() in DEBUGS_DATA:
                 raise CommandError(
                     f"ERR DEBUG {shown(words[1]).upper()} needs data, and this is a router, which holds none:"

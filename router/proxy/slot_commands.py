@@ -34,6 +34,16 @@ IN_WHOLE: Final = 1 << 51  # ours, among the passes, which no node counts for a 
 DIGITS_MAX: Final = 20
 
 
+def gather_named_slot(client: Client, words: list[bytes]) -> bool:
+    """The gatherer of a subcommand of CLUSTER that reads the slot that it names."""
+    try:
+        refuse_if_hidden(client)
+        run_here(client, words)  # checks the arguments
+    except CommandError:  # `ask_named_slot` replies with it
+        return False
+    return client.gather((int(words[2]),), fan_out.all_succeeded)
+
+
 async def ask_named_slot(retries: Retries, request: Request) -> bytes:
     """A subcommand of CLUSTER that names its slot."""
     client, links, name, words = request

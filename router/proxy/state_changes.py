@@ -42,6 +42,7 @@ class StateChanges:
         self._commands = commands
         self._start = start
         self._held: set[Client] = set()  # their next request waits for a change
+        self._awaited: dict[Client, tuple[Change, int, float]] = {}  # see `_await_input`
         self._changed = trio.Event()
 
     def begin(self, client: Client, *, hears_writes: bool) -> None:
@@ -53,37 +54,40 @@ class StateChanges:
         """The client has sent a subscription behind a request that is not answered yet."""
         if client not in self.changing and client not in self._held:
             self.begin(client, hears_writes=False)
-            self._start(self._await_subscription, client, self.changing[client], client.input_bytes)
-
-    async def _await_subscription(self, client: Client, change: Change, arrived_bytes: int) -> None:
-        """The requests ahead of it may block, and a node may refuse it."""
-        with trio.move_on_after(OTHERS_WAIT_S):
-            while self._goes_on(client, change) and client.taken_bytes < arrived_bytes:  # noqa: ASYNC110
-                await trio.sleep(POLL_INTERVAL_S)
-        if self.changing.get(client) is change:
-            self.forget(client)
+            self._await_input(client, client.input_bytes, OTHERS_WAIT_S)
 
     def end(self, client: Client) -> None:
         """That command is answered. The client counts until its next request is taken: it may be another."""
         if client in self.changing and client.taken_bytes < client.input_bytes:
             self._announce()
-            self._start(self._await_next_request, client, self.changing[client], client.taken_bytes)
+            self._await_input(client, client.taken_bytes + 1, PUBLISH_WAIT_S)
         else:
             self.forget(client)
 
-    async def _await_next_request(self, client: Client, change: Change, taken_bytes: int) -> None:
-        begun_s, _ = change
-        with trio.move_on_at(begun_s + PUBLISH_WAIT_S):
-            while (  # noqa: ASYNC110
-                self._goes_on(client, change) and taken_bytes == client.taken_bytes < client.input_bytes
-            ):
-                await trio.sleep(POLL_INTERVAL_S)
-        if self.changing.get(client) is change:
-            self.forget(client)
+    def _await_input(self, client: Client, end_bytes: int, limit_s: float) -> None:
+        """Ends the client's change when its input is taken up to there, or `limit_s` after it has begun."""
+        if not self._awaited:
+            self._start(self._watch_input)
+        change = self.changing[client]
+        self._awaited[client] = change, end_bytes, change[0] + limit_s
 
-    def _goes_on(self, client: Client, change: Change) -> bool:
-        """Whether this is still the client's change, and its next request can be taken soon."""
-        return self.changing.get(client) is change and not (client.closing or client.waits_for_limit)
+    async def _watch_input(self) -> None:
+        """One task serves all clients, because one for each command would cost more than the command."""
+        while True:
+            now_s = trio.current_time()
+            for client, (change, end_bytes, until_s) in list(self._awaited.items()):
+                is_present = self.changing.get(client) is change
+                may_go_on = not (client.closing or client.waits_for_limit)
+                if is_present and may_go_on and client.taken_bytes < end_bytes and now_s < until_s:
+                    continue
+
+                del self._awaited[client]
+                if is_present:
+                    self.forget(client)
+
+            if not self._awaited:
+                return
+            await trio.sleep(POLL_INTERVAL_S)
 
     def holds(self, client: Client, name: str, may_write: bool) -> bool:
         """Whether the client's next request must wait. If so, the client goes on by itself later."""

@@ -366,6 +366,26 @@ cdef bint _try_compiled(Client client, Command command, int routing) except -1:
     return routing == ROUTING_BLOCKING and can_block(client, command) and try_blocking(client, command)
 
 
+cdef int _run_here(Client client, Span request, Py_ssize_t *taken_bytes) except -1:
+    """Has the router's own Session execute the request in argv. Returns TAKEN."""
+    cdef bint uses_lead = client.lead is not None and not span_is(client.argv[0], "CLIENT")
+    cdef Py_ssize_t mark = client.out.used_bytes
+    parser_restart(&client.parser)
+    client.input_at = request.at
+    Session._process(client, request.at, request.len_bytes, taken_bytes, 1)
+
+    client._keep_in_turn(mark)
+    if uses_lead:
+        _use_up_lead(client)
+    return TAKEN
+
+
+# A command that reaches no node uses up CLIENT CACHING too.
+cdef inline void _use_up_lead(Client client) noexcept:
+    if client.transaction is None and not client.blocked:
+        client.lead = None
+
+
 cdef class Client(Pipeline):
     cdef int _process(
         self, const uint8_t *data, Py_ssize_t len_bytes, Py_ssize_t *consumed_bytes, int command_budget
@@ -409,7 +429,7 @@ cdef class Client(Pipeline):
     cdef int _next(self, Span input, Py_ssize_t *taken_bytes) except -1:
         """Takes one request from the front of the input. TAKEN, WAITS or UNFINISHED."""
         cdef Parser *parser = &self.parser
-        cdef Py_ssize_t size, mark
+        cdef Py_ssize_t size
         cdef int outcome = parser_step(parser, input, &unauthenticated_limits if must_log_in(self) else &self.engine.limits)
         if outcome == PARSE_MORE:
             return UNFINISHED
@@ -431,16 +451,10 @@ cdef class Client(Pipeline):
         if outcome == WAITS:
             parser_restart(parser)
             return WAITS
-        if self.lead is not None and self.transaction is None and not self.blocked:
-            if not span_is(self.argv[0], "CLIENT") and not span_is(self.argv[0], "MULTI"):
-                self.lead = None  # a command that reaches no node uses up CLIENT CACHING too
         if outcome == OWN:
-            parser_restart(parser)
-            self.input_at = input.at
-            mark = self.out.used_bytes
-            Session._process(self, input.at, size, taken_bytes, 1)
-            self._keep_in_turn(mark)
-            return TAKEN
+            return _run_here(self, span_of(input.at, size), taken_bytes)
+        if self.lead is not None and not span_is(self.argv[0], "CLIENT"):
+            _use_up_lead(self)
         note_taken(self)
         taken_bytes[0] = size
         self.waits_ms = self.last_leaver = 0

@@ -92,6 +92,15 @@ async def test_a_search_starts_no_task(shard, monkeypatch):
     assert await say(client, "FT._LIST|FT._LIST") == []
 
 
+async def test_a_tracking_client_costs_one_node_connection_once_its_options_are_known(shard):
+    tracked = "CLIENT TRACKING ON OPTIN|GET k"
+    await shard.connect(tracked)
+    first_id = shard.node.engine.next_session_id
+    client = await shard.connect(tracked)
+    assert shard.node.engine.next_session_id == first_id + 1
+    assert "not compatible" in str(await say(client, "CLIENT TRACKING OFF|CLIENT TRACKING ON OPTIN BCAST"))
+
+
 async def test_the_result_of_a_job_takes_few_python_calls(shard):
     waiter, worker = await shard.connect(), await shard.connect()
     calls = []
