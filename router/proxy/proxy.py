@@ -1,6 +1,7 @@
 """The proxy: serves clients without cluster support inside a router.
 
 a request with keys of one slot    forwarding.pyx sends it to the slot's owner
+a question to several primaries    its gatherer asks them (gatherers.py); a task does if that fails
 any other request for data         a task handles it, in the way that its row names (`Proxy._ways`)
 a request about the connection     the router's own engine answers it
 
@@ -17,11 +18,15 @@ node/cluster/election.py says what a failover does to acknowledged writes.
    request keeps its place in the client's ring through all attempts (pipeline.pyx). A node that refuses a
    request also refuses those behind it for that slot (routers.pyx), and the router takes no new one from the
    client until it has resent them. Requests on old routes are answered before any takes a new route.
+   A transaction counts as one request. Behind SELECT, a request stays on the connection of those ahead of it
+   (selection.pyx).
    A read that goes to a replica or to a hot key's copy has no order with the client's writes.
      tests/node/engine/proxy/test_forwarding.py
        test_whatever_happens_each_client_sees_one_server
      tests/cluster/test_proxy_whole.py
        test_nothing_overtakes_a_refused_request
+     tests/router/proxy/test_select_in_pipelines.py
+       test_the_requests_share_one_connection_and_leave_it_in_its_database
 
 2. A message follows its publisher's earlier writes and messages. It leaves when those writes are answered,
    unless it has their connection, where 1 holds (publishing.pyx). When another node takes over, its messages
