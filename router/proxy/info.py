@@ -40,6 +40,7 @@ OF_PRIMARIES: Final = ("persistence", "search", "tiering", "compression")  # abo
 SUMMED_SECTIONS: Final = frozenset(
     {"memory", "stats", "replication", "commandstats", "keyspace", "namespaces", "hitratio", *OF_PRIMARIES}
 )
+WITH_COUNTERS: Final = frozenset({"memory", "stats", "commandstats", "namespaces"})
 
 # The beginnings of the names that only the primaries report, by section.
 PREFIXES: Final = {section: (f"{section}_",) for section in OF_PRIMARIES} | {
@@ -57,7 +58,7 @@ _DATABASE: Final = re.compile(
 @lru_cache(maxsize=64)
 def request_for(names: frozenset[str]) -> tuple[bytes, tuple[str, ...]]:
     """What the primaries get for an INFO with these sections, and the sections that it asks for."""
-    asked = {"server", *(names & SUMMED_SECTIONS)}  # the first tells which process has answered
+    asked = {*(names & (SUMMED_SECTIONS | {"server"}))}
     if "keyspace" in names:
         asked.add("prefixes")
     return encode_command("INFO", *sorted(asked)), tuple(asked)
@@ -97,10 +98,18 @@ class PrimaryReports:
 
     # --- asking ---------------------------------------------------------------------------------------
 
-    def needed_for(self, names: frozenset[str]) -> frozenset[str]:
-        """The sections to ask for. Only `stats` shows the reset that ends a former primary's counters."""
+    def needed_for(self, routes: SlotOwners, names: frozenset[str]) -> frozenset[str]:
+        """The sections to ask these primaries for. All others become former ones."""
+        if routes.owners is not self._owners:
+            self._owners = routes.owners
+            self.silent &= set(routes.owners)
+            self._run_at = {each: self._run_at[each] for each in routes.owners if each in self._run_at}
+
+        # Counters belong to a process, and `server` names it. Only `stats` shows that they were reset.
+        if names.isdisjoint(WITH_COUNTERS):
+            return names if len(self._run_at) == len(self._owners) else names | {"server"}
         has_former = len(self._by_run) > len(self._run_at)
-        return names | {"stats"} if has_former else names
+        return names | ({"server", "stats"} if has_former else {"server"})
 
     async def refresh(self, routes: Callable[[], SlotOwners], names: frozenset[str], ask: Ask) -> None:
         """Updates these sections with replies to requests that are sent from now on."""
@@ -114,12 +123,12 @@ class PrimaryReports:
         try:
             async with self._one_round:
                 self._next_round = None
-                await self._ask_all(routes(), self.needed_for(this_round.names), ask)
+                await self._ask_all(routes(), this_round.names, ask)
         finally:
             this_round.ended.set()
 
     async def _ask_all(self, routes: SlotOwners, names: frozenset[str], ask: Ask) -> None:
-        self.follow(routes)
+        names = self.needed_for(routes, names)
         for address, slot in zip(routes.owners, routes.slots, strict=True):
             if address not in self._asking:
                 self._asking[address] = trio.Event()
@@ -138,18 +147,12 @@ class PrimaryReports:
             self._asking.pop(address).set()
         self.take(address, names, reply)
 
-    def follow(self, routes: SlotOwners) -> None:
-        """The primaries that these routes lack become former ones."""
-        if routes.owners is not self._owners:
-            self._owners = routes.owners
-            self.silent &= set(routes.owners)
-            self._run_at = {each: self._run_at[each] for each in routes.owners if each in self._run_at}
-
     def take(self, address: Address, names: frozenset[str], reply: bytes) -> None:
         """Keeps a primary's encoded reply to `request_for(names)`. After an error it counts as silent."""
         sections = sections_of(reply)
-        if (run := value_in(sections.get("server", b""), b"run_id")) is None:
-            self.silent.add(address)
+        run = value_in(sections.get("server", b""), b"run_id") or self._run_at.get(address)
+        if run is None or not reply.startswith((b"$", b"=")):
+            self.silent |= {address}.intersection(self._owners)
             return
 
         report = self._by_run.pop(run, {})
@@ -257,7 +260,7 @@ def _fields(reports: Iterable[Lines], section: str) -> list[dict[str, str]]:
 
 def _was_reset(before: Lines, now: Lines) -> bool:
     """Whether CONFIG RESETSTAT has run between two reports. On two connections, they may swap their order."""
-    if "stats" not in before or "stats" not in now:
+    if not (before.get("stats") and now.get("stats")):
         return False
 
     def has_fallen(section: str, name: bytes) -> bool:

@@ -278,8 +278,7 @@ class Monitoring:
         if self._reports.silent or not _may_gather(routes, self._info_patience):
             return False
 
-        self._reports.follow(routes)
-        asked = self._reports.needed_for(names)
+        asked = self._reports.needed_for(routes, names)
         join = partial(self._join_info, client, question, routes.owners, asked)
         return client.gather(routes.slots, join, info.request_for(asked)[0], 1, self._info_patience)
 

@@ -121,3 +121,13 @@ async def test_counters_outlast_a_failover_but_not_a_reset(shards, autojump_cloc
     for slot in (0, 1):
         shards.run(slot, "CONFIG RESETSTAT")
     assert (await shards.info())["keyspace_hits"] == 0
+
+
+async def test_a_restart_is_noticed_though_other_sections_were_asked_for_first(shards, autojump_clock):
+    await shards.info()
+    shards.nodes[1] = Ours()
+    shards.run(1, "SET a 1", "GET a")
+    assert (await shards.info("keyspace"))["db0"].startswith("keys=3,")
+
+    found = await shards.info("keyspace", "stats")
+    assert (found["db0"][:6], found["keyspace_hits"]) == ("keys=3", 3)
