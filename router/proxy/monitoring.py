@@ -105,6 +105,7 @@ class Monitoring:
         self._forwarded = data_commands | RUN_AT_NODES
         self._texts: WeakValueDictionary[_Question, SharedSteps[bytes]] = WeakValueDictionary()
         self._reports = info.PrimaryReports(start)
+        self._joined_sections: set[str] = set()  # the first join of each finds its rules, and needs steps
         self._info_patience = Patience(round(1000 * info.WAIT_S))
         self._report_patience = Patience(round(1000 * reports.WAIT_S))
         self._users = ClusterUserFigures(router, start)
@@ -195,6 +196,7 @@ class Monitoring:
                 layout=question.layout,
                 forwarded=self._forwarded,
             )
+            self._joined_sections |= sections.keys()
             if "users" in sections:
                 sections["users"] = question.users
 
@@ -265,7 +267,9 @@ class Monitoring:
     def _gather_info(self, client: Client, words: list[bytes]) -> bool:
         choice = choose(words[1 : 1 + INFO_SECTIONS_MAX])
         names = choice.names
-        if choice.rows is None or LOCAL in names or ("persistence" in names and self.loading.seems_loading()):
+        if choice.rows is None or LOCAL in names or not names <= self._joined_sections:
+            return False
+        if "persistence" in names and self.loading.seems_loading():
             return False
 
         links: NodeConnections = client.pool.links
