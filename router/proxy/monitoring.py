@@ -106,6 +106,8 @@ class Monitoring:
         self._texts: WeakValueDictionary[_Question, SharedSteps[bytes]] = WeakValueDictionary()
         self._reports = info.PrimaryReports(start)
         self._joined_sections: set[str] = set()  # the first join of each finds its rules, and needs steps
+        self._waiting_count = 0  # of the clients whose INFO waits for a round of questions
+        self._last_gatherer_id = 0  # of the client whose INFO was last sent without a task
         self._info_patience = Patience(round(1000 * info.WAIT_S))
         self._report_patience = Patience(round(1000 * reports.WAIT_S))
         self._users = ClusterUserFigures(router, start)
@@ -164,7 +166,11 @@ class Monitoring:
         layout = self._states.layout_of(links.identity)
         if not is_local and not names.isdisjoint(info.SUMMED_SECTIONS):
             links = self._states.for_no_database(links)
-            await self._reports.refresh(lambda: links.routes, names, partial(self._retries.ask, links))
+            self._waiting_count += 1
+            try:
+                await self._reports.refresh(lambda: links.routes, names, partial(self._retries.ask, links))
+            finally:
+                self._waiting_count -= 1
         if not is_local and self._siblings is not None:
             await self._siblings.refresh(names)
         users = user_fields(await self._users.total()) if "users" in names and not is_local else []
@@ -279,9 +285,11 @@ class Monitoring:
 
         # A crowd shares the rounds of `refresh`, which also finds out whether a silent primary is back.
         routes = links.routes
-        if self._reports.silent or not _may_gather(routes, self._info_patience):
+        is_crowd = self._waiting_count or (len(self._info_patience) and client.id != self._last_gatherer_id)
+        if is_crowd or self._reports.silent or not _may_gather(routes, self._info_patience):
             return False
 
+        self._last_gatherer_id = client.id
         asked = self._reports.needed_for(routes, names)
         join = partial(self._join_info, client, question, routes.owners, asked)
         return client.gather(routes.slots, join, info.request_for(asked)[0], 1, self._info_patience)

@@ -1,10 +1,15 @@
 """What one node's trouble does to later connections, and to reports about all nodes."""
 
+import os
+from contextlib import AsyncExitStack
+
 import pytest
+import trio
 
 from client.resp import encode_bulk
 from client.topology import Address, parse_fields
 from router.time_limits import REFUSAL_LASTS_MS
+from tests.node.replication.parts import Client
 from tests.router.proxy.scripted_nodes import Cluster
 from tests.support.waiting import until
 
@@ -74,3 +79,18 @@ async def test_a_gathered_report_goes_on_without_a_silent_primary_and_ignores_it
     await scripted.last_stream.send_all(b":7\r\n")
     await scripted.send("SLOWLOG LEN")
     assert await scripted.outcome() == 8
+
+
+async def test_clients_that_send_info_together_share_the_questions(scripted):
+    scripted.replies["a"] = [keyspace_report(1)] * 21
+    await scripted.send("INFO keyspace")
+    await scripted.outcome()
+
+    async with AsyncExitStack() as stack:
+        address = scripted.client.stream.socket.getpeername()
+        streams = [await stack.enter_async_context(await trio.open_tcp_stream(*address)) for _ in range(20)]
+        for each in streams:
+            os.write(each.socket.fileno(), b"INFO keyspace\r\n")  # without a turn for the router in between
+        for each in streams:
+            assert b"db0:keys=1," in await Client(each).reply()
+    assert len(scripted.received) <= 5
