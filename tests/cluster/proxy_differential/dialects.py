@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 from client.resp import encode_command
+from node.engine.proxy.pipeline import OUTCOME_UNKNOWN
 from tests.support import memcached_packets as binary
 from tests.support.protocol import Incomplete, parse_reply, reply_end
 
@@ -108,8 +109,10 @@ class Resp:
         kind = chance.random()
         if kind < 0.06:
             return self._change_state()
-        if kind < 0.16:
+        if kind < 0.12:
             return self._across_slots()
+        if kind < 0.16:
+            return self._batch()
         if kind < 0.19:
             lines = [chance.choice(("FLUSHDB 1", "FLUSHALL NOW", "SELECT x", "SCAN x", "EXEC", "DISCARD"))]
         elif kind < 0.24 and may_wait:
@@ -167,6 +170,25 @@ class Resp:
         )
         return Unit(encode_command(name, *words), [name.lower()], keys, parts if splits else [])
 
+    def _batch(self) -> Unit:
+        """A transaction with keys of two slots. In each part, PING stands for the other's commands."""
+        self.serial += 1
+        keys, tags = [], self.chance.sample(TAGS, 2)
+        writes = ("SET s0 V", "SETEX s1 9000 V", "DEL s0 s1", "EXPIRE s0 9000", "SET s0 V EX 0")
+        templates = self.chance.choice((writes, writes, ("GET s0", "MGET s0 s1", "LRANGE l0 0 -1")))
+        queued = [
+            (tag, self._fill(self.chance.choice(templates), lambda tag=tag: tag, keys))
+            for tag in (*tags, *self.chance.choices(tags, k=self.chance.randrange(3)))
+        ]
+
+        def transaction(*chosen: str) -> bytes:
+            lines = (line if tag in chosen else "PING" for tag, line in queued)
+            return b"".join(map(command, ("MULTI", *lines, "EXEC")))
+
+        names = ["multi", *(line.split()[0].lower() for _, line in queued), "exec"]
+        parts = [*map(transaction, tags)] if self.database in self.spread else []
+        return Unit(transaction(*tags), names, keys, parts)
+
     @staticmethod
     def reply_end(data: bytes, at: int, _name: str) -> int:
         return reply_end(data, at)
@@ -189,6 +211,8 @@ class Resp:
 
     @staticmethod
     def error_of(reply: bytes) -> bytes:
+        if reply.startswith(b"*") and OUTCOME_UNKNOWN in reply:  # of one part of a batch
+            return OUTCOME_UNKNOWN[1:]
         return reply[1:] if reply.startswith(b"-") and not reply.endswith(b" no\r\n") else b""
 
     @staticmethod

@@ -588,6 +588,7 @@ def arena(directory: Path, *, memcached: bool = True, routers: int = 1) -> Itera
             f"router-reader-port={reader_port}",
             f"memcached-port={memcached_port * memcached}",
             "router-timeout-ms=60000",
+            "router-split-batches=yes",
         )
         command = [sys.executable, "-c", WIRED_ROUTER, str(wires.offset), *words]
         command += [f"--set={each}" for each in settings]
