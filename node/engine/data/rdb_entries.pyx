@@ -5,7 +5,7 @@ or the value of a module type is ever in memory. The snapshot's checksum is what
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from node.engine.data.keyspace cimport EXPIRY_NONE
 from node.engine.data.rdb cimport EXPECT_AUX_VALUE, EXPECT_KEY, EXPECT_OPCODE, EXPECT_VALUE, Decoder, Expecting
@@ -157,6 +157,9 @@ cdef class EntryCopier(Decoder):
         return Decoder.value_piece(self)
 
     cdef int _add(self, Span name, Span value) except -1:
+        return 0
+
+    cdef int _add_number(self, int64_t member) except -1:
         return 0
 
     cdef int _add_score(self, double score) except -1:

@@ -102,6 +102,7 @@ cdef class ValueReader:
     cdef bint _id(self, StreamId *id) except -1
     cdef int _blob(self, Span blob) except -1
     cdef int _add(self, Span name, Span value) except -1
+    cdef int _add_number(self, int64_t member) except -1
     cdef int _add_score(self, double score) except -1
     cdef double _score_of(self, Span text) except? -1
     cdef bint _fixed(self, Py_ssize_t want_bytes, const uint8_t **at) noexcept

@@ -110,6 +110,9 @@ cdef enum:
     PACKED_INT32 = 2
     PACKED_LZF = 3
 
+cdef enum:
+    PIECE_BYTES_MAX = 512  # of a piece that has several short elements
+
 cdef uint64_t STRING_BYTES_MAX = 0xFFFFFF00ULL  # what an entry can hold. proto-max-bulk-len may be raised, and limits no stream node
 cdef uint64_t UNPACKED_BYTES_MAX = 512 << 20  # lower, because these bytes are allocated without having arrived
 cdef Py_ssize_t KEPT_BUFFER_BYTES = 1 << 20  # a larger buffer is freed after use
@@ -205,6 +208,39 @@ class UnsupportedData(SnapshotError):
     """A snapshot has a type or opcode that we cannot load, so its server's next one will fail too."""
 
 
+# Reads a whole string whose length takes one byte, as that of most does. False: another kind is next, and the cursor has not moved.
+cdef inline bint _short_string(ValueReader reader, Span *value) noexcept:
+    cdef const uint8_t *at = reader._cursor
+    if at == reader._end or at[0] >> 6 != 0 or reader._end - at <= at[0]:
+        return False
+
+    value.at = at + 1
+    value.len_bytes = at[0]
+    reader._cursor = at + 1 + at[0]
+    return True
+
+
+# Takes the next elements of a plain list, set or hash as one piece, while they consist of short strings. False: there was none.
+cdef bint _add_short_elements(ValueReader reader) except -1:
+    cdef const uint8_t *begin = reader._cursor
+    cdef const uint8_t *taken = begin
+    cdef Span name, value = span_of(NULL, 0)
+    if reader._kind != KIND_LIST and reader._kind != KIND_SET and reader._kind != KIND_HASH:
+        return False
+
+    while reader._left > 0 and taken - begin < PIECE_BYTES_MAX:
+        if not _short_string(reader, &name) or (reader._kind == KIND_HASH and not _short_string(reader, &value)):
+            break
+        reader._add(name, value)
+        reader._left -= 1
+        taken = reader._cursor
+
+    reader._cursor = taken
+    if reader._left == 0:
+        reader._piece = PIECE_NONE
+    return taken != begin
+
+
 cdef class ValueReader:
     def __cinit__(self, Keyspace keyspace not None, **_):
         self.keyspace = keyspace
@@ -249,6 +285,8 @@ cdef class ValueReader:
         cdef bint special
         cdef double score
         if self._piece == PIECE_FIRST:
+            if _add_short_elements(self):
+                return True
             if not self._string(&value):
                 return False
             if self._kind == KIND_LIST or self._kind == KIND_SET:
@@ -744,8 +782,7 @@ cdef class ValueReader:
             if got == -1:
                 raise self._damage(f"a packed {KIND_NAMES[self._kind]} of {blob.len_bytes} bytes is damaged")
             if form == PACKED_INTSET:
-                if not self._builder.add_number(item.integer):
-                    raise self._damage(f"b'{item.integer}' is twice in a set")
+                self._add_number(item.integer)
             elif self._builder.type == TYPE_ZSET:
                 text = item_text(&item, scratch)
                 self._first.used_bytes = 0
@@ -775,6 +812,11 @@ cdef class ValueReader:
             fresh = self._builder.add_item(name)
         if not fresh:
             raise self._damage(f"{span_bytes(name)[:40]!r} is twice in a {KIND_NAMES[self._kind]}")
+        return 0
+
+    cdef int _add_number(self, int64_t member) except -1:
+        if not self._builder.add_number(member):
+            raise self._damage(f"{member} is twice in a set")
         return 0
 
     cdef int _add_score(self, double score) except -1:
@@ -844,6 +886,8 @@ cdef class ValueReader:
         cdef const uint8_t *at
         cdef uint64_t length
         cdef bint special
+        if _short_string(self, value):
+            return True
         if not self._length(&length, &special):
             return False
         if special:

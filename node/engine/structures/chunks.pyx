@@ -123,7 +123,7 @@ cdef void _chunk_free(Heap *heap, List *l, ListChunk *chunk) noexcept nogil:
 
 # Returns a writable chunk, which is a copy if a delivery still needs the original. If there is no memory for the copy, the
 # delivery fails and the write succeeds.
-cdef ListChunk *_own(Heap *heap, List *l, uint32_t index) noexcept nogil:
+cdef inline ListChunk *_own(Heap *heap, List *l, uint32_t index) noexcept nogil:
     cdef ListChunk *old = list_chunk(l, index)
     cdef ListChunk *fresh
     cdef Delivery *delivery
@@ -191,7 +191,7 @@ cdef inline uint32_t _need(const Item *item) noexcept nogil:
 
 
 # Makes `need` bytes free at one end of a chunk; NULL if that is not possible.
-cdef ListChunk *_make_room(Heap *heap, List *l, uint32_t index, uint32_t need, bint front) noexcept nogil:
+cdef inline ListChunk *_make_room(Heap *heap, List *l, uint32_t index, uint32_t need, bint front) noexcept nogil:
     cdef ListChunk *chunk = list_chunk(l, index)
     cdef uint32_t used = chunk.end - chunk.first
     cdef uint32_t room, free_bytes, first

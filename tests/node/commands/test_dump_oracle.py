@@ -206,3 +206,35 @@ def test_damage_behind_a_right_checksum(
         if isinstance(reply, Failure):
             assert b"Bad data format" in reply.text or b"version or checksum" in reply.text
         assert audit(ours.engine.keyspace) == []
+
+
+def _plain_payload(kind: int, elements: list[bytes]) -> bytes:
+    body = bytes([kind]) + (0x4000 | len(elements)).to_bytes(2, "big") + b"".join(elements) + b"\x09\0"
+    return body + slow_crc64(body).to_bytes(8, "little")
+
+
+@pytest.mark.parametrize("is_shuffled", [False, True])
+@pytest.mark.parametrize("count", [3, 100, 400, 700])
+@pytest.mark.parametrize(("kind", "prefix"), [(2, b""), (2, b"m"), (4, b"m"), (5, b"m")])
+def test_elements_may_come_in_any_order_but_not_twice(
+    ours: Ours, kind: int, prefix: bytes, count: int, is_shuffled: bool
+) -> None:
+    numbers = random.Random(count).sample(range(count), count) if is_shuffled else list(range(count))
+    names = [b"%b%d" % (prefix, number) for number in numbers]
+    tails = [{2: b"", 4: b"\1v", 5: struct.pack("<d", number // 3)}[kind] for number in numbers]
+    elements = [bytes([len(name)]) + name + tail for name, tail in zip(names, tails, strict=True)]
+
+    for repeated in (0, count // 2, count - 1):
+        payload = _plain_payload(kind, [*elements, elements[repeated]])
+        assert ours.call(b"RESTORE", b"k", b"0", payload) == b"-ERR Bad data format\r\n"
+    assert ours.call(b"RESTORE", b"k", b"0", _plain_payload(kind, elements)) == b"+OK\r\n"
+
+    written = Ours()
+    for name, number in zip(names, numbers, strict=True):
+        commands = {2: [b"SADD", name], 4: [b"HSET", name, b"v"], 5: [b"ZADD", b"%d" % (number // 3), name]}
+        written.call(commands[kind][0], b"k", *commands[kind][1:])
+    assert digest(ours.engine.keyspace) == digest(written.engine.keyspace)
+    assert ours.call(b"OBJECT", b"ENCODING", b"k") == written.call(b"OBJECT", b"ENCODING", b"k")
+    if kind == 5:
+        assert ours.call(b"ZRANGE", b"k", b"0", b"-1") == written.call(b"ZRANGE", b"k", b"0", b"-1")
+    assert audit(ours.engine.keyspace) == []
