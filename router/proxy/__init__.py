@@ -46,7 +46,7 @@ slot_commands          The commands whose slots Python must find.
 spare_connections      The pool of node connections that serve one client at a time.
 slot_map               CLUSTER SLOTS, SHARDS and NODES, in which the proxy names only itself.
 slot_owners            The proxy's slot map.
-split                  Splits MSETEX and JSON.MSET by slot.
+split                  Splits JSON.MSET, and the commands in a batch, by slot.
 state_changes          Keeps requests behind the subscriptions that have reached the router before them.
 suspect_requests       Identifies the requests that may have crashed or stalled a node.
 tiering_connections    Several connections to a node with data tiering, each for one client at a time.
