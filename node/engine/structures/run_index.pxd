@@ -13,6 +13,7 @@ cdef struct RunIndex:
     IndexSlot *slots  # owned
     size_t slot_count  # 0, or a power of two
     size_t name_count
+    int scan_count  # the first few names are found without slots
     Py_ssize_t covered_bytes  # the names before this offset have slots
 
 # Whether the name at `offset`, which is the run's last, also stands before. If so, the caller must cut it off again.

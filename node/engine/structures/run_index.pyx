@@ -11,7 +11,7 @@ from node.engine.memory.run cimport Item, count_run_work, run_find, run_next, ru
 from node.engine.memory.span cimport span_equal, span_of
 
 cdef enum:
-    SCANNED_BYTES_MAX = 128  # a scan of so short a run is cheaper than a table
+    SCANS_MAX = 12  # for so few names, a scan is cheaper than a table
     FIRST_SLOTS = 128
     GROWTH = 4
 
@@ -64,7 +64,8 @@ cdef bint index_repeats(RunIndex *index, const HashKey *key, Span run, Py_ssize_
     cdef Py_ssize_t found
     cdef Item name
     cdef int _element
-    if offset <= SCANNED_BYTES_MAX:
+    if index.scan_count < SCANS_MAX:
+        index.scan_count += 1
         run_next(run.at + offset, run.at + run.len_bytes, &name)
         return run_find(span_of(run.at, offset), &name, 0, step, &found) != NULL
     if offset >= 0xFFFFFFFFLL:
@@ -86,4 +87,4 @@ cdef bint index_repeats(RunIndex *index, const HashKey *key, Span run, Py_ssize_
 
 cdef void index_clear(RunIndex *index) noexcept nogil:
     free(index.slots)
-    index[0] = RunIndex(NULL, 0, 0, 0)
+    index[0] = RunIndex(NULL, 0, 0, 0, 0)
