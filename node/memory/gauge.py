@@ -72,7 +72,7 @@ class Gauge:
         return self._count_nodes() != self.node_count
 
     def renew(self) -> None:
-        """Reads the limit again, and who has it in common."""
+        """Reads the limit again, and finds the processes that share it."""
         self.auto_limit = self._read_limit()
         if self.has_new_nodes:
             self.node_count, self.copies = self._count_nodes(), LocalCopies()

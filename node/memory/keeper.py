@@ -99,30 +99,41 @@ class MemoryKeeper:
             self._reconsider()
             self._leftovers = Leftovers(self._gauge.process_bytes())
             task_status.started()
-            alarm, cgroup_due_ms = Alarm(), 0
-            while True:
-                now_ms = boottime_ms()
-                self._planned_beat_ms = self._beat_ms()
-                with trio.CancelScope() as self._pause:
-                    await alarm.sleep(next_beat_ms(now_ms, self._planned_beat_ms) - now_ms)
-                if now_ms >= cgroup_due_ms:
-                    cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
-                    self._return_leftovers()
-                    self._gauge.find_processes()
-                    if self._gauge.has_new_limit or self._gauge.has_new_nodes:
-                        self._reconsider()
-                    await trio.lowlevel.checkpoint()  # the check takes as long again
-                elif self._planned_beat_ms == FULL_BEAT_MS and self._gauge.has_new_limit:
-                    self._reconsider()  # its owner raises the limit of a full container, and scales at once
-                self.check()
+            await self._check_on_each_beat()
         finally:
             self._pump.set_budget(0, 0)
             self._pump.affordable_sessions = 0
-            QUERIES.limit_bytes, QUERIES.on_shortage = 0, None
+            QUERIES.limit_bytes = 0
+            QUERIES.on_shortage = None
+
             limit_resident(-1, 0)
             review_with(None)
             os.close(self._gauge.statm)
             self._gauge.statm = -1
+
+    async def _check_on_each_beat(self) -> None:
+        alarm = Alarm()
+        cgroup_due_ms = 0
+        while True:
+            now_ms = boottime_ms()
+            self._planned_beat_ms = self._beat_ms()
+            with trio.CancelScope() as self._pause:
+                await alarm.sleep(next_beat_ms(now_ms, self._planned_beat_ms) - now_ms)
+
+            if now_ms >= cgroup_due_ms:
+                cgroup_due_ms = now_ms + CGROUP_BEAT_MS - IDLE_BEAT_MS
+                self._review_cgroup()
+                await trio.lowlevel.checkpoint()  # the check takes as long again
+            elif self._planned_beat_ms == FULL_BEAT_MS and self._gauge.has_new_limit:
+                self._reconsider()  # its owner raises the limit of a full container, and scales at once
+
+            self.check()
+
+    def _review_cgroup(self) -> None:
+        self._return_leftovers()
+        self._gauge.find_processes()
+        if self._gauge.has_new_limit or self._gauge.has_new_nodes:
+            self._reconsider()
 
     def check(self) -> None:
         """Frees memory if it is short, and sets the limits that hold until the next check."""

@@ -28,8 +28,12 @@ class Reviewer:
         gauge: Gauge,
         relief: Relief,
     ) -> None:
-        self._config, self._engine, self._replication = config, engine, replication
-        self._gauge, self._relief = gauge, relief
+        self._config = config
+        self._engine = engine
+        self._replication = replication
+        self._gauge = gauge
+        self._relief = relief
+
         self._scripts = scripts_in(engine)
         self._log_room_bytes = 0
         self._tidy_bytes = 0  # the fragmentation that the last compaction within a request has left

@@ -9,8 +9,8 @@ from node.engine.requests.registry cimport Command
 cdef class Applied:
     cdef readonly uint64_t offset  # the stream has been applied up to here
     cdef readonly str failure  # why the stream stopped and a full sync is needed; empty: no failure
-    cdef list transaction  # the commands of a transaction that awaits its EXEC; None outside a transaction
-    cdef Buf transaction_raw  # owned; the raw bytes of those commands
+    cdef list transaction  # the full pieces of a transaction that awaits its EXEC, encoded; None outside a transaction
+    cdef Buf transaction_raw  # owned; its next piece, or the note for the next command
     cdef bint promptly  # the primary wants an acknowledgement for every batch (REPLCONF GETACK ALWAYS)
     cdef uint64_t acknowledged  # the offset in the last acknowledgement
     cdef int64_t synced  # our AOF has the stream on disk up to here; -1: no such AOF
