@@ -258,7 +258,6 @@ cdef class MemcachedClient(Client):
             return self._wait_for_replies(0)
         self.command_count += 1
         self.engine.counters.commands += 1
-        self.engine.python_calls += 1
         self.blocked = True
         self.in_python = [[b"FLUSHDB"]] if line.verb == VERB_FLUSH_ALL else None
         self.asks_for_value = line.verb <= VERB_GETS

@@ -123,7 +123,6 @@ cdef class Engine:
     cdef bint pause_eased  # a pause has ended since `take_eased`: recheck the paused clients
     cdef list limit_queues  # those in which clients wait for their user's rate limit (rate_limits.pyx)
     cdef int64_t limits_due_ms  # when the pump next serves them; 0: there are none
-    cdef int64_t python_calls  # counts calls of Python handlers and callbacks, which may change any state
     cdef public object on_python_error  # callable(exception), for a handler that raised
     cdef readonly object context  # the running node, for Python handlers
     cdef public object search  # the service of search indexes (node/search); None until one is needed
