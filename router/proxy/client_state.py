@@ -178,11 +178,10 @@ class ClientStates:
     def links_in(self, client: Client, number: int) -> NodeConnections:
         """The node connections that the client has used in this database."""
         links = self.of(client)
-        return (
-            links
-            if number == client.database_number
-            else self.links_for(self.in_database(links.identity, number))
-        )
+        if number != client.database_number:
+            links = self.links_for(self.in_database(links.identity, number))
+            links.pool.was_entered = True  # or they would count as unused
+        return links
 
     def join(self, client: Client, identity: Identity) -> None:
         """Gives a new client its node connections."""

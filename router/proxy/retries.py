@@ -146,7 +146,7 @@ class Retries:
                 and their client has left.
         """
         attempts = Attempts(links, self.timeout_ms(), why=after, since_ms=since_ms)
-        lost_before = False  # a connection has broken with it in flight
+        lost_before = after == UNKNOWN  # a connection has broken with it in flight
         may_have_run = False
         given_slot = slot
 
@@ -341,9 +341,8 @@ class Retries:
             self._note_lease(slot, why)
 
         moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
-        if client.is_carried or _may_publish_behind_write(
-            requests
-        ):  # they may take different connections now
+        may_part = client.is_carried or _may_publish_behind_write(requests)  # onto several connections
+        if may_part:
             moving = {each.slot for each in requests}
         alone = {each.number for each in requests if each.slot in moving or client.is_gathered(each.number)}
         for each in requests:
@@ -391,7 +390,7 @@ class Retries:
             self._pump.give_up(client, NODE_BROKE)
             return False
         if not client.closing:
-            self._answer(client, each.number, reply)
+            self._answer(client, each, reply)
             if request is not each.request:  # the node may not track the key
                 links.forget_copies()
         return not client.closing
@@ -407,6 +406,11 @@ class Retries:
             for each in requests
             if (error := blame(links, each.request, each.why, lost_before=each.number in lost_before))
         }
+
+        # The way that asks a gathered question anew has its own limits, and may do without a primary.
+        anew = {each.number for each in requests if client.is_gathered(each.number) and each.why != SILENT}
+        requests = [each for each in requests if each.number in errors or each.number not in anew]
+
         final = _final(requests, errors)
         unknown = {each.number for each in requests if each.why == UNKNOWN} & final - errors.keys()
         if unknown and not client.has_waiting_replies:
@@ -424,21 +428,24 @@ class Retries:
             keeps_outcome = number in final or (is_late and each.was_executed)
 
             if number in errors:
-                self._answer(client, number, errors[number])
+                self._answer(client, each, errors[number])
             elif keeps_outcome:
-                self._answer(client, number, SILENCE % (slot, timeout_ms) if why == SILENT else why)
+                self._answer(client, each, SILENCE % (slot, timeout_ms) if why == SILENT else why)
             elif is_late or why.startswith(WRITES_ELSEWHERE):
-                self._answer(client, number, links.refusal_at(slot) or timed_out(slot, passed_ms, why))
+                self._answer(client, each, links.refusal_at(slot) or timed_out(slot, passed_ms, why))
             if client.closing:
                 return False
         return client.retry_count > 0
 
-    def _answer(self, client: Client, number: int, reply: bytes) -> None:
-        is_whole_reply = not is_in_batch(client, number)  # a batch reports an error for each command
-        if is_whole_reply and self._outages.closes(client, reply) and not client.has_waiting_replies:
+    def _answer(self, client: Client, each: Unanswered, reply: bytes) -> None:
+        # A batch reports an error for each command, and an administrator needs to see it.
+        keeps_error = is_in_batch(client, each.number) or (
+            client.is_gathered(each.number) and _is_admin(each.request)
+        )
+        if not keeps_error and self._outages.closes(client, reply) and not client.has_waiting_replies:
             self._pump.give_up(client, reply[1:-2].decode("latin-1"))
         else:
-            client.answer(number, reply)
+            client.answer(each.number, reply)
 
 
 def _awaits_resent(client: Client) -> bool:
@@ -519,6 +526,11 @@ def _slot_now(links: NodeConnections, slot: int, shards_of: SlotOwners | None) -
 def _only_reads(words: list[bytes]) -> bool:
     spec = find_command(words)
     return spec is not None and ("readonly" in spec.flags or spec.name in ("multi", "exec"))
+
+
+def _is_admin(request: bytes) -> bool:
+    spec = find_command(next(commands_of(request)))
+    return spec is not None and "admin" in spec.flags
 
 
 def _may_write(words: list[bytes]) -> bool:

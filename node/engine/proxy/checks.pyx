@@ -47,7 +47,7 @@ cdef bytes refusal_of(Pipeline client, Command command, bint queued):
     return refusal
 
 
-# Whether `refusal_of` is sure to find nothing. Unlike that, it logs no denial.
+# Whether the user's rules are sure to allow the request of a client that has logged in. Unlike `refusal_of`, it logs no denial.
 cdef bint is_permitted(Pipeline client, Command command) except -1:
     cdef Span *words = client.argv
     cdef bint permitted

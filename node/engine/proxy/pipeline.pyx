@@ -606,7 +606,7 @@ cdef class Pipeline(Requester):
             self._settle(number, reply)
             if self.deferred_count:
                 self._send_deferred()
-        return self._retry_if_settled()
+        return self._retry_if_settled() if self.retry_count else 0
 
     cdef bint _overtook(self, uint64_t number) noexcept:
         """Whether a node executed this request after refusing an earlier one for the same slot. Fences make that rare."""
@@ -803,8 +803,11 @@ cdef class Pipeline(Requester):
         return 0
 
     cdef int _go_on_if_answered(self) except -1:
-        if self.leaves:
+        if self.leaves and self.waiting_bytes() > 0 and self.waker is not None:
+            self.waker(self)  # this reply may have come while its requests are taken, so only `run_buffered` can tell the end
+        elif self.leaves:
             self._end_if_answered()
+
         if self.waits and self.next - self.first <= self.wake_at and self.retry_count == 0:
             self.waits = False
             if self.waker is not None:

@@ -1,7 +1,7 @@
 """SELECT among requests that are under way.
 
-Each database has its own pool of node connections, and a request on one could overtake a request on another. So until its requests
-are answered, a client stays on the connections of the pool that it has left, its *carrier*. A plain command for another database goes
+Each database has its own pool of node connections, and a request on one could overtake a request on another. So until the requests
+before its SELECT are answered, a client stays on the connections of the pool that it has left, its *carrier*. A plain command goes
 there between two ROUTER-SELECT (requests/routers.pyx). Any other command waits for the replies.
 
 Several shards share no connection, so there only reads pass a SELECT. After a failure, Python resends the requests one at a time.
@@ -72,6 +72,8 @@ cdef int send_on_carrier(Pipeline client, Command command, int routing, bint rea
     """For a request that cannot take the connections of its client's pool now. Returns TAKEN or WAITS."""
     cdef Pool carrier = client.carrier
     if client.carried_end <= client.first or carrier is client.pool or carrier.version != client.carrier_routes:
+        return WAITS
+    if client.requests[client.first & (client.room - 1)].left_database == 0:  # or an endless pipeline would stay for ever
         return WAITS
     if not client._has_window() or carrier.bypasses is not None or may_be_held(client):
         return WAITS

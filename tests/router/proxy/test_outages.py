@@ -139,3 +139,17 @@ async def test_a_router_starts_although_it_remembers_a_dead_primary(nursery, tmp
 
         nursery.start_soon(router.proxy.run)
         await until(router.proxy.outages.stalled)
+
+
+@pytest.mark.parametrize(("line", "outcome"), [("CONFIG GET save", "CLUSTERDOWN"), ("DBSIZE", CLOSED)])
+async def test_a_question_that_its_primary_takes_to_its_death_ends_like_a_later_one(cluster, line, outcome):
+    await cluster.send("GET k")
+    assert await cluster.outcome() == 1
+    cluster.replies["a"] = [b""]
+    await cluster.send(line)
+    await until(lambda: len(cluster.received) == 2)
+
+    shorten_timeout(cluster)
+    cluster.kill("a")
+    cluster.promote("a", status="dead")
+    assert outcome in str(await cluster.outcome())

@@ -30,7 +30,7 @@ class Scene:
     async def send_in_pause(self, client, session, lines, in_flight):
         self.node.engine.pause(FOREVER_MS, True)
         await client.stream.send_all("".join(f"{line}\r\n" for line in lines).encode())
-        await until(lambda: session.in_flight == in_flight)
+        await until(lambda: session.in_flight >= in_flight)
 
     def go_on(self):
         self.node.engine.unpause()
@@ -101,6 +101,30 @@ async def test_other_requests_wait_and_then_run_in_the_new_database(scene, line)
         await scene.send_in_pause(client, session, lines, 1)
         scene.go_on()
         assert [await client.reply() for _ in lines][-1] in (None, 0, [None])
+
+
+async def test_a_long_pipeline_leaves_the_connections_of_its_former_database(scene):
+    client, session = await scene.connect()
+    async with client.stream:
+        await scene.send_in_pause(client, session, ["GET k", "SELECT 1", *["INCR n"] * 5000], 2)
+        backend = session.carrier.backend(0)
+        scene.go_on()
+        assert [await client.reply() for _ in range(5002)][-1] == 5000
+    assert backend.output_bytes < 1100 * len(session.pool.selection) * 3
+
+
+@pytest.mark.parametrize("question", ["INFO server", "PING", "DBSIZE"])
+async def test_a_question_does_not_end_the_pipeline_of_a_client_that_has_closed(scene, question):
+    client, session = await scene.connect()
+    lines = ["SET k first", "CLIENT SETNAME late", question, "SET k last"]
+    async with client.stream:
+        await scene.send_in_pause(client, session, lines, 1)
+        await client.stream.send_eof()
+        await until(lambda: session.leaves)
+        scene.go_on()
+        assert [await client.reply() for _ in lines][-1] == b"OK"
+        assert await client.stream.receive_some() == b""
+    assert await scene.values() == [b"last", None, None]
 
 
 async def test_a_reply_that_is_built_in_steps_keeps_its_place(scene):
