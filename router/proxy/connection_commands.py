@@ -27,7 +27,7 @@ class ConnectionCommands:
         self._retries = retries
 
     async def reply(self, request: Request) -> bytes:
-        """A command with the rule `connection`."""
+        """A command with the rule `connection` or `caching`."""
         client, links, name, words = request
         match name:
             case "monitor":

@@ -86,16 +86,16 @@ def footprint_of(words: Words) -> Footprint:
 
 def footprint_of_request(request: bytes) -> Footprint:
     """The footprint of an encoded command or transaction, with or without CLIENT CACHING ahead of it."""
-    first, *others = islice(commands_of(request), 2)
-    if not others:
-        return footprint_of(first)
+    commands = list(islice(commands_of(request), JUDGED_COUNT_MAX + 1))
+    if len(commands) > JUDGED_COUNT_MAX:  # it was sent behind no other request
+        return Footprint(is_repeatable=False)
+    if len(commands) == 1:
+        return footprint_of(commands[0])
 
-    reads: set[bytes] = set()
-    changes: set[bytes] = set()
-    for each in map(footprint_of, commands_of(request)):
-        reads |= each.reads
-        changes |= each.changes
-    return Footprint(may_repeat(request), frozenset(reads), frozenset(changes))
+    footprints = list(map(footprint_of, commands))
+    reads = frozenset(key for each in footprints for key in each.reads)
+    changes = frozenset(key for each in footprints for key in each.changes)
+    return Footprint(is_repeatable(*commands), reads, changes)
 
 
 def _is_sure_reset(words: Words) -> bool:

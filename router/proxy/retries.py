@@ -340,11 +340,7 @@ class Retries:
         for slot, why in {(each.slot, each.why) for each in requests}:
             self._note_lease(slot, why)
 
-        moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
-        may_part = client.is_carried or _may_publish_behind_write(requests)  # onto several connections
-        if may_part:
-            moving = {each.slot for each in requests}
-        alone = {each.number for each in requests if each.slot in moving or client.is_gathered(each.number)}
+        alone = _to_resend_alone(client, requests)
         for each in requests:
             if each.number in alone and not await self._resend_alone(client, each):
                 return
@@ -455,6 +451,15 @@ def _awaits_resent(client: Client) -> bool:
 
 def _unanswered(client: Client) -> list[Unanswered]:
     return [Unanswered(*each, client.database_of(each[0])) for each in client.to_resend()]
+
+
+def _to_resend_alone(client: Client, requests: Sequence[Unanswered]) -> set[int]:
+    """The numbers of the requests that could lose their order, or that Python must ask anew."""
+    if client.is_carried or _may_publish_behind_write(requests):  # they may take several connections now
+        return {each.number for each in requests}
+
+    moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
+    return {each.number for each in requests if each.slot in moving or client.is_gathered(each.number)}
 
 
 def _may_publish_behind_write(requests: Sequence[Unanswered]) -> bool:

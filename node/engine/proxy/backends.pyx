@@ -10,7 +10,7 @@ A primary that throttles writes stops reading the shared connection at the first
 its *bypass*, for reads. A client's requests in flight to it are all on one of the two, so that they keep their order.
 """
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from cpython.bytes cimport PyBytes_AS_STRING
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -19,7 +19,7 @@ from libc.stdlib cimport calloc, free
 from node.engine.memory.buf cimport buf_append, buf_append_span, buf_drop_front, buf_reserve
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.memory.value cimport value_bytes, value_pin
-from node.engine.proxy.frames cimport FRAME_BROKEN, FRAME_MORE, frame_reset, frame_step
+from node.engine.proxy.frames cimport FRAME_BROKEN, FRAME_MORE, frame_reset, frame_step, span_of_bytes
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.replies cimport Pin
 from node.engine.requests.routers cimport begins, is_refusal_reply
@@ -44,10 +44,6 @@ cdef bytes RESUME = b"*3\r\n$5\r\nHELLO\r\n$6\r\nROUTER\r\n$6\r\nRESUME\r\n"
 cpdef bytes aborted_by(bytes error):
     """The reply to EXEC if a node has given this error for a command to which the router has answered QUEUED."""
     return b"-EXECABORT Transaction discarded because of: " + error[1:]
-
-
-cdef inline Span _span(bytes text) noexcept:
-    return span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))
 
 
 cdef int _pin(Backend backend, Value *value, Py_ssize_t at_bytes) except -1:
@@ -101,7 +97,7 @@ cdef class Backend(Session):
         """Lifts the node's fences. The first call turns fences and notices on, so the node must know them."""
         self.fences = True
         self.resumed_at = self.next
-        self.put(None, 0, False, _span(RESUME))
+        self.put(None, 0, False, span_of_bytes(RESUME))
         if self.pool is not None:
             self.pool.version += 1  # each client now awaits its replies, one of which may be a refusal
 
@@ -205,7 +201,7 @@ cdef class Backend(Session):
             replies: the number of replies to expect.
             client_id: the client for which they are sent, if any.
         """
-        self.put_together(done, client_id, True, _span(request), replies)
+        self.put_together(done, client_id, True, span_of_bytes(request), replies)
 
     def say(self, bytes request not None):
         """Sends a request that has no ordinary reply, such as SUBSCRIBE."""
@@ -338,7 +334,7 @@ cdef class Backend(Session):
 
         cdef PendingRequest *pending = &self.pending[self.first & (self.room - 1)]
         cdef bint follows_error = self.lead_error is not None and self.lead_error_end == pending.end_bytes
-        cdef bint follows_refusal = follows_error and is_refusal_reply(_span(self.lead_error))
+        cdef bint follows_refusal = follows_error and is_refusal_reply(span_of_bytes(self.lead_error))
         if pending.who == NULL:
             if not follows_error or (is_refused and not follows_refusal):
                 self.lead_error = span_bytes(reply[0])
@@ -346,7 +342,7 @@ cdef class Backend(Session):
         elif follows_error and begins(reply[0], b"-EXECABORT ", 11):
             if not follows_refusal:
                 self.lead_error = aborted_by(self.lead_error)
-            reply[0] = _span(self.lead_error)
+            reply[0] = span_of_bytes(self.lead_error)
         return 0
 
     cdef int _on_notice(self, bytes notice) except -1:
@@ -358,7 +354,7 @@ cdef class Backend(Session):
             return 0
         words = (b"HELLO", b"ROUTER", b"CLIENT", token, client.address.encode("utf-8", "surrogateescape"), client.name)
         request = b"*6\r\n" + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
-        return self.put(None, 0, False, _span(request))
+        return self.put(None, 0, False, span_of_bytes(request))
 
     def _on_audit_notice(self, bytes notice):
         """Logs what the last request's script or transaction has run, with the client's address."""

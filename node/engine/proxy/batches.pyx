@@ -8,9 +8,9 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from node.engine.memory.buf cimport Buf, buf_append_span, buf_free
 from node.engine.memory.hashing cimport slot_of_span
-from node.engine.memory.span cimport Span, span_bytes, span_of
+from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.proxy.backends cimport Backend
-from node.engine.proxy.frames cimport FRAME_WHOLE, Frame, frame_reset, frame_step
+from node.engine.proxy.frames cimport FRAME_WHOLE, Frame, frame_reset, frame_step, span_of_bytes
 from node.engine.proxy.pipeline cimport ALONE, NO_ROUTES, ROUTING_EXEC, TAKEN, WAITS
 from node.engine.proxy.publishing cimport note_unanswered
 from node.engine.requests.queued cimport append_text
@@ -24,10 +24,6 @@ DISCARDED = b"EXECABORT Transaction discarded because of: "
 cdef bytes MULTI = b"*1\r\n$5\r\nMULTI\r\n"
 cdef bytes EXEC = b"*1\r\n$4\r\nEXEC\r\n"
 cdef str PLANS_NOTE = "batches"  # in Session.notes: the Plan of each batch under way, by the number of its first part
-
-
-cdef inline Span _span(bytes text) except *:
-    return span_of(<const char *> text, len(text))
 
 
 # ------------------------------------------------------------------------------------------------ plans
@@ -156,7 +152,7 @@ cdef class Plan:
         cdef Request *request
         requests, counts = self.requests(None)
         cdef bytes texts = b"".join([text for _slot, text in requests])
-        buf_append_span(&client.kept, _span(texts))  # first, because memory may run out
+        buf_append_span(&client.kept, span_of_bytes(texts))  # first, because memory may run out
 
         for (slot, text), count in zip(requests, counts):
             request = client._begin(slot, not self._writes)
@@ -183,9 +179,9 @@ cdef list _key_positions(object spec, list words):
 
 
 cdef int _common_slot(list words, list positions) except -3:
-    cdef int slot = <int> slot_of_span(_span(words[positions[0]]))
+    cdef int slot = <int> slot_of_span(span_of_bytes(words[positions[0]]))
     for position in positions[1:]:
-        if <int> slot_of_span(_span(words[position])) != slot:
+        if <int> slot_of_span(span_of_bytes(words[position])) != slot:
             return SEVERAL_SLOTS
     return slot
 
@@ -269,7 +265,7 @@ cdef int write_batch(Pipeline client, Request *head) except -1:
 
     resp_prefixed(&client.out, 42, len(plan._steps))
     for reply in plan.results(replies):
-        buf_append_span(&client.out, _span(reply))
+        buf_append_span(&client.out, span_of_bytes(reply))
     return 0
 
 

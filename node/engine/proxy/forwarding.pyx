@@ -66,6 +66,7 @@ from node.engine.requests.queued cimport words_of
 from node.engine.requests.rate_limits cimport command_must_wait, note_taken
 from node.engine.requests.registry cimport (
     FLAG_MAY_REPLICATE,
+    FLAG_NOT_QUEUED,
     FLAG_PUBSUB,
     FLAG_READONLY,
     FLAG_WHILE_PAUSED,
@@ -82,6 +83,7 @@ from node.engine.requests.queued import commands_in
 
 cdef enum:
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
+    PIPELINED_COUNT_MAX = 1000  # a longer transaction waits for earlier requests, so a retry need not know its keys (repeats.py)
     LOOKAHEAD_BYTES = 1024  # of waiting requests, searched for a subscription
 
 cdef object SUBSCRIPTION = re.compile(rb"\*\d+\r\n\$(?:9\r\n|10\r\n[psPS])(?i:subscribe)\r\n")
@@ -220,7 +222,8 @@ cdef int _queue(Client client, Command command) except -1:
 cdef int _answer_here(Client client, Command command, int routing) except -1:
     cdef bint has_no_writes = client.all_writes_end <= client.first
     if (routing == ROUTING_AHEAD or (routing == ROUTING_AFTER_WRITES and has_no_writes)) and client._may_answer_ahead():
-        _cork(client)
+        if command.flags & FLAG_NOT_QUEUED:  # MULTI; but PONG must not wait for a busy node
+            _cork(client)
         return OWN
 
     if client.first != client.next:
@@ -306,6 +309,8 @@ cdef int _run(Client client, Command command, int routing) except -1:
 cdef int _try_in_turn(Client client, Command command, int routing) except -1:
     """Returns TAKEN, WAITS or ALONE."""
     if routing == ROUTING_EXEC:
+        if client.transaction is not None and len(client.transaction.queued) > PIPELINED_COUNT_MAX and client.first != client.next:
+            return client._wait_for_replies(0)
         if client.transaction is not None and client.transaction.slot == SEVERAL_SLOTS:
             return try_batch(client, &client.publisher)
         return send_transaction(client, &client.publisher)

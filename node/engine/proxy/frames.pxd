@@ -1,7 +1,8 @@
 # Finds the end of a reply in input that may be split anywhere.
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t
 
-from node.engine.memory.span cimport Span
+from node.engine.memory.span cimport Span, span_of
 
 cdef enum:
     FRAME_MORE = 0  # the reply is not complete yet
@@ -15,3 +16,8 @@ cdef struct Frame:
 
 cdef int frame_step(Frame *frame, Span input) noexcept
 cdef void frame_reset(Frame *frame) noexcept
+
+
+# Valid while `text` lives.
+cdef inline Span span_of_bytes(bytes text) noexcept:
+    return span_of(PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text))

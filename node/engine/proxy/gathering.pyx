@@ -10,6 +10,7 @@ from libc.stdint cimport int64_t, uint64_t
 
 from node.engine.memory.span cimport Span, span_of
 from node.engine.proxy.backends cimport Backend
+from node.engine.proxy.frames cimport span_of_bytes
 from node.engine.proxy.pipeline cimport ALONE, TAKEN, WAITS, Request
 from node.engine.proxy.window cimport window_sent
 from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
@@ -17,11 +18,10 @@ from node.engine.requests.routers cimport is_refusal_reply
 
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 
+cdef enum:
+    PART_BYTES = 16 * 1024  # an estimate of one reply, such as the sketch of a HyperLogLog
+
 cdef tuple BROKEN = (UNSENT, UNKNOWN, SILENT)
-
-
-cdef inline Span _span(bytes text) except *:
-    return span_of(<const char *> text, len(text))
 
 
 cdef int try_gatherer(Pipeline client, Command command) except -1:
@@ -47,10 +47,11 @@ cdef bint gather(Pipeline client, object slots, object join, object requests, in
     cdef Gathering gathering = Gathering(client, client.next, join, len(backends) * reply_count)
     cdef Span question = _take_place(client)
     cdef Py_ssize_t index
+    client.reply_guess = max(client.reply_guess, len(backends) * PART_BYTES)  # the joined reply may be far smaller than its parts
     for index, backend in enumerate(backends):
         if requests is not None:
             request = requests if type(requests) is bytes else requests[index]
-            question = _span(request)
+            question = span_of_bytes(request)
         backend.put_together(Part(gathering, slots[index], index * reply_count), client.id, True, question, reply_count)
 
     if not backends:
@@ -128,7 +129,7 @@ cdef class Gathering:
         self.missing -= 1
 
         # A loss outranks other failures, because the question itself may have caused it.
-        has_failed = reply in BROKEN or is_refusal_reply(_span(reply))
+        has_failed = reply in BROKEN or is_refusal_reply(span_of_bytes(reply))
         if reply == SILENT and self.patience is not None:
             has_failed = False
         if has_failed and (self.failure is None or reply == UNKNOWN or reply == SILENT):
@@ -147,12 +148,12 @@ cdef class Gathering:
         # An earlier question that is asked anew may change the answer, as SCRIPT LOAD does.
         reply = None if self.failure is not None or client.retry_count else self._joined()
         if reply is not None:
-            return client.answered(self.number, _span(reply))
+            return client.answered(self.number, span_of_bytes(reply))
 
         client.requests[self.number & (client.room - 1)].slot = self.failed_slot
         if self.failure is None or self.failure in BROKEN:
             return client.lost(self.number, self.failure or UNSENT)
-        return client.answered(self.number, _span(self.failure))
+        return client.answered(self.number, span_of_bytes(self.failure))
 
     cdef bytes _joined(self):
         try:

@@ -9,6 +9,7 @@ from libc.stdlib cimport strtoll
 from libc.string cimport memchr, memcmp, strlen
 
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
+from node.engine.proxy.frames cimport span_of_bytes
 from node.engine.requests.info_lines cimport Lines
 
 cdef extern from "<string.h>" nogil:
@@ -31,10 +32,6 @@ cdef struct Line:
     Span whole  # with its line end
     Span name
     Span value
-
-
-cdef inline Span _span(bytes text) except *:
-    return span_of(<const char *> text, len(text))
 
 
 cdef inline bint _same(Span one, Span other) noexcept:
@@ -70,7 +67,7 @@ cdef bint _next_field(Span *text, Line *line) noexcept:
 def sections_of(bytes reply not None):
     """The lines of each section in an encoded reply to INFO, by its name. It is empty for any other reply."""
     cdef dict sections = {}
-    cdef Span rest = _span(reply)
+    cdef Span rest = span_of_bytes(reply)
     cdef Py_ssize_t end
     if not reply.startswith((b"$", b"=")):
         return sections
@@ -92,10 +89,10 @@ def sections_of(bytes reply not None):
 
 def value_in(bytes lines not None, bytes name not None):
     """The value of a field in these lines; None if they lack it."""
-    cdef Span rest = _span(lines)
+    cdef Span rest = span_of_bytes(lines)
     cdef Line line
     while _next_field(&rest, &line):
-        if _same(line.name, _span(name)):
+        if _same(line.name, span_of_bytes(name)):
             return span_bytes(line.value)
     return None
 
@@ -169,7 +166,7 @@ cdef class SectionJoin:
                 self.next = 0
             field = <Field> self.fields[self.next]
             self.next += 1
-            if _same(name, _span(field.word)):
+            if _same(name, span_of_bytes(field.word)):
                 return field
 
         field = Field()
@@ -193,9 +190,9 @@ cdef class SectionJoin:
 
         self.reports = present + former
         for report in present:
-            self._read(_span(report), False)
+            self._read(span_of_bytes(report), False)
         for report in former:
-            self._read(_span(report), True)
+            self._read(span_of_bytes(report), True)
 
     cdef int _read(self, Span rest, bint is_former) except -1:
         cdef Line line
@@ -219,7 +216,7 @@ cdef class SectionJoin:
             further: likewise, but they are also shown if nobody has such a line.
         """
         cdef Lines lines = Lines()
-        cdef Span rest = _span(own)
+        cdef Span rest = span_of_bytes(own)
         cdef Line line
         cdef Field field
         cdef dict given = known | further if further else known
@@ -252,7 +249,7 @@ cdef class SectionJoin:
 
 
 cdef int _write_text(Lines lines, Field field) except -1:
-    lines.put(_span(field.word))
+    lines.put(span_of_bytes(field.word))
     lines.put(span_of(<const char *> b":", 1))
     lines.put(field.text)
     return lines.put(span_of(<const char *> b"\r\n", 2))
@@ -342,10 +339,10 @@ def summed_commandstats(bytes own not None, list reports not None, forwarded not
     cdef dict sums = {}
     cdef Lines lines = Lines()
     cdef Calls row
-    _add_calls(sums, _span(own), None)
+    _add_calls(sums, span_of_bytes(own), None)
     for report in reports:
         yield
-        _add_calls(sums, _span(report), forwarded)
+        _add_calls(sums, span_of_bytes(report), forwarded)
 
     for name, row in sums.items():
         lines.command(name, row.calls, row.spent_us, row.rejected, row.failed)

@@ -4,15 +4,12 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memchr
 
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
+from node.engine.proxy.frames cimport span_of_bytes
 
 cdef enum:
     DEPTH_MAX = 16
     ITEMS_IN_STEP = 32
     VERBATIM_HEAD_BYTES = 4  # `txt:`
-
-
-cdef inline Span _span(bytes text) except *:
-    return span_of(<const char *> text, len(text))
 
 
 # Takes so many bytes and their line end from the front.
@@ -70,7 +67,7 @@ cdef object _take_value(Span *rest, int depth):
 
 def read_values(bytes reply not None):
     """The steps that give the reply as client.resp would parse its form in RESP2. It must have no error."""
-    cdef Span rest = _span(reply)
+    cdef Span rest = span_of_bytes(reply)
     cdef uint8_t kind = 0
     cdef int64_t count, index
     if not reply.startswith((b"*", b"%")) or reply.startswith(b"*-"):
@@ -92,7 +89,7 @@ def with_values(bytes reply not None, frozenset names not None, values_of):
         names: of those parameters, in lower case.
         values_of: returns their values by name. It is called only if the reply has one, and may leave some out.
     """
-    cdef Span rest = _span(reply)
+    cdef Span rest = span_of_bytes(reply)
     cdef uint8_t kind = 0
     if not reply.startswith((b"*", b"%")):
         return reply

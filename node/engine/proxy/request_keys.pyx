@@ -7,6 +7,7 @@ from libc.string cimport memset
 
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_is, span_of, span_to_int64
+from node.engine.proxy.frames cimport span_of_bytes
 from node.engine.proxy.pipeline cimport ANSWERED, Request, database_of, whole_request
 from node.engine.requests.databases cimport layout_of
 from node.engine.requests.key_positions cimport listed_keys
@@ -24,10 +25,6 @@ from node.engine.requests.registry cimport (
 from node.engine.requests.resp cimport PARSE_DONE, PARSE_EMPTY, parser_free, parser_restart, parser_step
 
 from node.engine.structures.whole_databases import home_of
-
-
-cdef inline Span _span(bytes text) except *:
-    return span_of(<const char *> text, len(text))
 
 
 cdef class RequestKeys:
@@ -57,7 +54,7 @@ cdef class RequestKeys:
         if self._home >= 0:
             self.slots.add(self._home)
         if self._home < 0 or self._has_selected:
-            self.slots.add(slot_of_span(_span(name)))
+            self.slots.add(slot_of_span(span_of_bytes(name)))
 
     cdef int add_request(self, Command command, const Span *argv, int argc) except -1:
         if command.databases == DATABASES_SELECT:
@@ -114,7 +111,7 @@ cdef class RequestKeys:
             raise MemoryError("no memory for the words of a request")
         try:
             for index in range(len(words)):
-                argv[index] = _span(words[index])
+                argv[index] = span_of_bytes(words[index])
             return self._add_parsed(argv, len(words))
         finally:
             free(argv)
@@ -153,7 +150,7 @@ cdef class RequestKeys:
                 if database_of(client, request) != self._database:
                     self._enter(database_of(client, request))
                 encoded = whole_request(client, request)
-                self.add_encoded(_span(encoded))
+                self.add_encoded(span_of_bytes(encoded))
 
         if client.database_number != self._database:
             self._enter(client.database_number)

@@ -9,12 +9,15 @@ Several shards share no connection, so there only reads pass a SELECT. After a f
 
 from libc.stdint cimport uint16_t, uint64_t
 
-from node.engine.memory.span cimport span_bytes, span_of
+from node.engine.memory.span cimport span_bytes
 from node.engine.proxy.backends cimport Backend, Pool
 from node.engine.proxy.checks cimport slot_of_keys
 from node.engine.proxy.departures cimport may_be_held
+from node.engine.proxy.frames cimport span_of_bytes
 from node.engine.proxy.pipeline cimport NO_ROUTES, ROUTING_SCRIPT, TAKEN, WAITS
-from node.engine.requests.registry cimport DATABASES_SELECTED, FLAG_MAY_REPLICATE, FLAG_PUBSUB
+from node.engine.requests.registry cimport DATABASES_SELECTED, FLAG_MAY_REPLICATE, FLAG_PUBSUB, FLAG_READONLY, FLAG_WRITE
+
+cdef bytes BACK = b"*2\r\n$13\r\nROUTER-SELECT\r\n$4\r\nBACK\r\n"
 
 
 cdef bint try_select(Pipeline client) except -1:
@@ -37,13 +40,7 @@ cdef bint _may_stay(Pipeline client) except -1:
         return False
     if client.deferred_count or client.gathered_end > client.first:  # these would later use the new pool
         return False
-    if len(pool.backends) > 1 and client.all_writes_end > client.first:
-        return False
-
-    # The node checks the way back too, and the client may have begun in a database that it cannot select.
-    if not client.user.limited:
-        return True
-    return not client.user.check(client.engine.registry.get("select"), [b"SELECT", b"%d" % client.database_number])[0]
+    return len(pool.backends) == 1 or client.all_writes_end <= client.first
 
 
 cdef int _stay_on_carrier(Pipeline client, Pool next_pool) except -1:
@@ -68,6 +65,13 @@ cdef int _note_carried(Pipeline client) except -1:
     return 0
 
 
+# Whether it uses only the selected database, publishes nothing, and is refused on a fenced connection.
+cdef bint _is_plain(Command command, int routing) noexcept:
+    if routing == ROUTING_SCRIPT or command.flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE):
+        return False
+    return command.databases == DATABASES_SELECTED and command.flags & (FLAG_READONLY | FLAG_WRITE) != 0
+
+
 cdef int send_on_carrier(Pipeline client, Command command, int routing, bint reads, Span raw) except -1:
     """For a request that cannot take the connections of its client's pool now. Returns TAKEN or WAITS."""
     cdef Pool carrier = client.carrier
@@ -78,8 +82,7 @@ cdef int send_on_carrier(Pipeline client, Command command, int routing, bint rea
     if not client._has_window() or carrier.bypasses is not None or may_be_held(client):
         return WAITS
 
-    cdef bint is_plain = command.databases == DATABASES_SELECTED and not command.flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE)
-    cdef int slot = slot_of_keys(client, command) if is_plain and routing != ROUTING_SCRIPT else -1
+    cdef int slot = slot_of_keys(client, command) if _is_plain(command, routing) else -1
     cdef Backend backend = None if slot < 0 else carrier.find(slot, reads, client)
     if backend is None or backend.is_full() or not backend.selects:
         return WAITS
@@ -87,9 +90,9 @@ cdef int send_on_carrier(Pipeline client, Command command, int routing, bint rea
     if not reads and carrier.hot is not None:
         carrier.hot.wrote(slot)
     try:
-        _select(backend, client.pool)
+        backend.put(None, 0, False, span_of_bytes(client.pool.selection))
         client._send_to(backend, slot, reads, raw)
-        _select(backend, carrier)
+        backend.put(None, 0, False, span_of_bytes(BACK))
     except BaseException:
         backend.drop("it may be in another database")
         raise
@@ -97,7 +100,3 @@ cdef int send_on_carrier(Pipeline client, Command command, int routing, bint rea
     client.waits = False
     _note_carried(client)
     return TAKEN
-
-
-cdef int _select(Backend backend, Pool pool) except -1:
-    return backend.put(None, 0, False, span_of(<const char *> pool.selection, len(pool.selection)))

@@ -148,7 +148,7 @@ cdef int _resolve(Session session, Command command, bint has_modes) except -1:
 
 
 cdef bint _is_router_select(Session session) except -1:
-    if session.argc != 3 or not span_is(session.argv[0], "ROUTER-SELECT"):
+    if session.argc not in (2, 3) or not span_is(session.argv[0], "ROUTER-SELECT"):
         return False
     return type(session) is Session and is_router(session) and session.transaction is None and not session.running_script_or_multi
 

@@ -14,8 +14,9 @@ proxy of an audited command in a script or a transaction, which the proxy then l
 A write that is throttled holds up the requests of all clients behind it. So a primary that throttles its writers, or soon may, keeps
 pushing a third notice, and the proxy then sends reads over a second connection.
 
-ROUTER-SELECT number WHOLE|SPREAD takes the connection into another database (proxy/selection.pyx). It is no command of the table,
-because it must never be refused: the requests behind it would run in the wrong database. If it is not allowed, the node closes.
+ROUTER-SELECT number WHOLE|SPREAD takes the connection into another database, until ROUTER-SELECT BACK (proxy/selection.pyx). It is no
+command of the table, because it must never be refused: the request behind it would run in the wrong database. If the user may not
+select that database, the node fences the connection instead.
 
 A node can also fence a whole connection, whose requests may be late. node/cluster/proxy_connections.py says when and why.
 
@@ -27,7 +28,6 @@ from libc.stdint cimport int64_t
 
 from node.engine.memory.span cimport span_is, span_of, span_to_int64
 from node.engine.requests.authorization cimport must_log_in
-from node.engine.requests.engine cimport Engine
 from node.engine.requests.key_prefix cimport KeyPrefix
 from node.engine.requests.registry cimport FLAG_BLOCKING, FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_WRITE, Command
 from node.engine.requests.session cimport Session
@@ -47,6 +47,7 @@ NO_LEASE_NOTICE = b">1\r\n+no lease\r\n"
 CRASH_NOTICE = b">1\r\n+crashes\r\n"  # in a request of this connection (sockets/fatal_signals.pyx)
 
 FENCE_NOTE = "fence"  # in Session.notes. dispatch.pyx reads it, and cannot import this module
+cdef str HOME_NOTE = "home"  # in Session.notes: the database and the prefix before ROUTER-SELECT
 cdef bytes LATE = b"TRYAGAIN The request may be late: this node was out of reach"
 cdef bytes UNHEARD = b"TRYAGAIN The pop was withdrawn: the cluster did not hear its router"
 
@@ -83,22 +84,40 @@ class Fence(enum.Enum):
 
 cdef int select_for_router(Session session) except -1:
     """ROUTER-SELECT."""
-    cdef Engine engine = session.engine
+    if session.argc == 2:
+        _go_back(session)
+        return session.reply_ok()
+
+    if session.notes is None:
+        session.notes = {}
+    session.notes.setdefault(HOME_NOTE, (session.database, session.key_prefix))
+
     cdef bint is_whole = span_is(session.argv[2], "WHOLE")
-    cdef int64_t count = WHOLE_DATABASES_MAX if is_whole else min(engine.usable_databases, session.keyspace.shown_count)
+    cdef int64_t count = WHOLE_DATABASES_MAX if is_whole else min(session.engine.usable_databases, session.keyspace.shown_count)
     cdef int64_t number = 0
-    if not (span_to_int64(session.argv[1], &number) and 0 <= number < count and _may_select(session)):
-        session.closing = True
-        session.close_reason = "its router has selected a database that it may not use"
+    if span_to_int64(session.argv[1], &number) and 0 <= number < count and _may_select(session):
+        session.key_prefix = _take_prefix(_prefix_of(number)) if is_whole else None
+        session.database = 0 if is_whole else <int> number
+    elif session.notes.get(FENCE_NOTE) is not Fence.RECALLED:
+        session.notes[FENCE_NOTE] = Fence.CLOSED
+    return session.reply_ok()
+
+
+# A prefix has buffers for the running command, so only one connection may have it at a time.
+cdef KeyPrefix _take_prefix(bytes text):
+    return _spare_prefixes.pop(text, None) or KeyPrefix(text)
+
+
+cdef int _go_back(Session session) except -1:
+    cdef KeyPrefix prefix = session.key_prefix
+    if session.notes is None or HOME_NOTE not in session.notes:
         return 0
 
-    # A prefix has buffers for the running command, so only one connection may have it at a time.
-    if session.key_prefix is not None and len(_spare_prefixes) < SPARE_PREFIXES_MAX:
-        _spare_prefixes[session.key_prefix.text] = session.key_prefix
-    text = _prefix_of(number) if is_whole else None
-    session.key_prefix = None if text is None else _spare_prefixes.pop(text, None) or KeyPrefix(text)
-    session.database = 0 if is_whole else <int> number
-    return session.reply_ok()
+    session.database, session.key_prefix = session.notes.pop(HOME_NOTE)
+    session.notes = session.notes or None
+    if prefix is not None and prefix is not session.key_prefix and len(_spare_prefixes) < SPARE_PREFIXES_MAX:
+        _spare_prefixes[prefix.text] = prefix
+    return 0
 
 
 cdef bint _may_select(Session session) except -1:

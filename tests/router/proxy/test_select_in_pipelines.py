@@ -127,6 +127,14 @@ async def test_a_question_does_not_end_the_pipeline_of_a_client_that_has_closed(
     assert await scene.values() == [b"last", None, None]
 
 
+async def test_pong_waits_for_no_later_request(scene):
+    client, session = await scene.connect()
+    async with client.stream:
+        await scene.send_in_pause(client, session, ["PING", "GET k"], 1)
+        await until(lambda: session.output_pending_bytes == 0)
+        assert await client.reply() == b"PONG"
+
+
 async def test_a_reply_that_is_built_in_steps_keeps_its_place(scene):
     client, session = await scene.connect()
     async with client.stream:
@@ -145,14 +153,24 @@ async def test_a_reply_that_is_built_in_steps_keeps_its_place(scene):
         (["ACL SETUSER narrow on nopass ~* +@all -select", "AUTH narrow x"], "ROUTER-SELECT 1 WHOLE"),
     ],
 )
-async def test_a_node_closes_rather_than_stay_in_the_wrong_database(scene, opening, line):
-    async with await trio.open_tcp_stream(scene.node_address.host, scene.node_address.port) as stream:
-        client = Client(stream)
-        for each in (*opening, "CLIENT SETNAME grapevine-router"):
-            assert await client(*each.encode().split()) == b"OK"
-        await stream.send_all(f"{line}\r\nSET k 1\r\n".encode())
-        assert await stream.receive_some() == b""
-    assert await scene.values() == [None] * 3
+async def test_a_node_refuses_the_request_rather_than_run_it_in_the_wrong_database(scene, opening, line):
+    lines = [*opening, "CLIENT SETNAME grapevine-router", line, "SET k 1", "ROUTER-SELECT BACK"]
+    *_, refusal, _, _, reply = await pipeline(scene.node_address, *lines, "HELLO ROUTER RESUME", "SET k 0")
+    assert ("TRYAGAIN" in str(refusal), reply) == (True, b"OK")
+    assert await scene.values() == [b"0", None, None]
+
+
+async def test_a_user_that_loses_select_meanwhile_keeps_its_connections(scene):
+    await pipeline(scene.node_address, "ACL SETUSER default -select +client|prefix")
+    client, session = await scene.connect()
+    other, other_session = await scene.connect()
+    async with client.stream, other.stream:
+        await scene.send_in_pause(client, session, ["SET k 0", "SELECT 1", "INCR k"], 2)
+        await scene.send_in_pause(other, other_session, ["INCR n"], 1)
+        scene.go_on()
+        *first, last = [await client.reply() for _ in range(3)]
+        assert (first, last, await other.reply()) == ([b"OK", b"OK"], 1, 1)
+    assert await scene.values() == [b"0", b"1", None]
 
 
 async def test_only_a_routers_connection_at_a_node_knows_that_command(scene):

@@ -116,6 +116,11 @@ def test_a_question_passes_reads_but_no_write(nodes, line, before, waits):
     assert (b"GET" not in sent(nodes)[1]) == waits
 
 
+def test_a_long_transaction_waits_for_earlier_requests(nodes):
+    nodes.client().feed(encoded(f"GET {A}|MULTI|" + f"INCR {A}|" * 1001 + "EXEC"))
+    assert sent(nodes)[0] == encoded(f"GET {A}")
+
+
 def test_only_so_many_replies_of_the_router_wait(nodes):
     client, text = nodes.client(), "x" * 1000
     client.feed(encoded(f"GET {A}") + encoded(f"ECHO {text}") * 3000)
