@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.config.config import StartError
 from node.engine.data.database_layout import DatabaseLayout, Place
-from node.engine.data.survey import count_wholes
+from node.engine.data.survey import count_wholes, whole_average_ttl_ms
 from node.engine.memory.checkpoints import is_halted
-from node.engine.structures.whole_databases import home_of, prefix_of
+from node.engine.structures.whole_databases import home_of
 from node.kinds.change import KindChange, Stage
 
 if TYPE_CHECKING:
@@ -32,7 +32,6 @@ SNAPSHOT_FIELD: Final = b"spread-databases"  # the setting, in snapshots and bac
 COUNT_FIELD: Final = b"database-count"  # there too, unless it is the usual one
 DATABASES_MAX: Final = 16_384
 USUAL_COUNT: Final = 16  # as in a new cluster, so that a node which is started by hand fits in
-_SAMPLED_TTLS: Final = 256  # keys of a whole database, for their mean TTL
 _AT_A_ROUTER: Final = b"connect to a router's port for them (router-proxy-port)"
 
 
@@ -186,15 +185,6 @@ def _wholes(engine: Engine) -> dict[int, _Whole]:
     return found
 
 
-def _average_ttl_ms(engine: Engine, number: int, now_ms: int) -> int:
-    """An estimate for a whole database, as in Redis."""
-    keyspace, prefix = engine.keyspace, prefix_of(number)
-    sample = keyspace.keys_in_slot(0, home_of(number), _SAMPLED_TTLS)
-    expiries_ms = [keyspace.expiry_ms(0, name) for name in sample if name.startswith(prefix)]
-    ttls_ms = [max(0, each - now_ms) for each in expiries_ms if each != -1]
-    return sum(ttls_ms) // (len(ttls_ms) or 1)
-
-
 def bytes_by_database(engine: Engine) -> dict[int, int]:
     """The memory of this node's keys, by the database in which clients see them."""
     keyspace = engine.keyspace
@@ -205,10 +195,10 @@ def bytes_by_database(engine: Engine) -> dict[int, int]:
     return sizes
 
 
-def prefix_fields(engine: Engine, now_ms: int) -> Iterator[tuple[str, object]]:
+def prefix_fields(engine: Engine) -> Iterator[tuple[str, object]]:
     """The section `prefixes` of INFO, from which a proxy tells the whole databases from database 0."""
     for number, each in _wholes(engine).items() if not is_halted() else ():
-        average_ttl_ms = _average_ttl_ms(engine, number, now_ms) if each.expires else 0
+        average_ttl_ms = whole_average_ttl_ms(engine.keyspace, number) if each.expires else 0
         figures = f"keys={each.keys},expires={each.expires},avg_ttl={average_ttl_ms}"
         yield f"prefix_db{number}", f"{figures},subexpiry={each.expiring_hashes}"
 

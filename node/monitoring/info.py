@@ -332,7 +332,7 @@ _SOURCES: Final[dict[str, _Source]] = {
     "search": lambda node: search_info(node.engine),
     "namespaces": lambda node: namespace_fields(node.engine),
     "hitratio": _hitratio,
-    "prefixes": lambda node: prefix_fields(node.engine, node.clock_us() // 1000),
+    "prefixes": lambda node: prefix_fields(node.engine),
     "databases": lambda node: database_fields(node.engine),
     "keyspace": _keyspace,
 }

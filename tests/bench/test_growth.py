@@ -36,7 +36,7 @@ def costs_of(case: Case, meter: Meter, site: Site) -> list[float]:
 
 
 def least_costs_of(case: Case, meter: Meter, site: Site) -> list[float]:
-    """INFO asks the nodes only now and then."""
+    """The first INFO costs more, and so does one that renews a primary's whole report."""
     tries = [costs_of(case, meter, site) for _ in range(growth.TRIES if case.name == "info" else 1)]
     return [min(each) for each in zip(*tries, strict=True)]
 

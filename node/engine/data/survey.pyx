@@ -3,20 +3,24 @@
 The mean TTL and the share of expired keys come from a sample of the keys with a TTL (key_sampler.pyx).
 """
 
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from node.engine.memory.checkpoints cimport progress
 from node.engine.structures.database cimport Database, Part, database_first_part
-from node.engine.memory.entry cimport entry_expiry_ms
+from node.engine.memory.entry cimport Entry, entry_expiry_ms, entry_key
 from node.engine.data.key_sampler cimport KeySampler
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.structures.members cimport members_count
 from node.engine.structures.object cimport Object
-from node.engine.memory.table cimport __builtin_prefetch, word_entry
+from node.engine.memory.table cimport GATHER_MAX, __builtin_prefetch, word_entry
 from node.engine.memory.value cimport Value
+from node.engine.structures.whole_databases cimport named_database
+
+from node.engine.structures.whole_databases import home_of
 
 cdef enum:
     ENTRIES_MAX = 500  # entries read per call; each cache miss costs 100 ns
+    WHOLE_ENTRIES_MAX = 256  # the same for each whole database
     BUCKETS_MAX = 4096  # buckets visited per call, after the first sample
     HANDS = 16
     PENDING_MAX = 10000  # counting stops here for each kind, because a higher number would tell no more
@@ -35,6 +39,30 @@ def average_ttl_ms(Keyspace keyspace not None, int number):
     """
     cdef Survey survey = _survey(keyspace, number)
     return 0 if survey.entries == survey.stale else round(survey.total_ms / (survey.entries - survey.stale))
+
+
+def whole_average_ttl_ms(Keyspace keyspace not None, int number):
+    """The same for a whole database, from the first keys of its slot."""
+    cdef Entry *found[GATHER_MAX]
+    cdef uint64_t slot = home_of(number)
+    cdef uint64_t cursor = slot << 32
+    cdef int64_t seen = 0, sampled = 0, left_ms
+    cdef double total_ms = 0
+    cdef uint32_t count, index
+    if keyspace.count_in_slot(0, <uint32_t> slot) == 0 or progress.halted:
+        return 0
+
+    while seen < WHOLE_ENTRIES_MAX:
+        count = keyspace.walk(0, &cursor, found)
+        seen += count
+        for index in range(count):
+            left_ms = entry_expiry_ms(found[index]) - keyspace.now_ms
+            if left_ms > 0 and named_database(entry_key(found[index])) == number:
+                sampled += 1
+                total_ms += <double> left_ms
+        if cursor >> 32 != slot or cursor == 0:
+            break
+    return round(total_ms / sampled) if sampled else 0
 
 
 def stale_share(Keyspace keyspace not None):

@@ -69,6 +69,17 @@ def test_figures_are_true(ours: Ours) -> None:
     assert "cmdstat_set" not in found
 
 
+def test_each_whole_database_has_its_own_mean_ttl(ours: Ours) -> None:
+    for key, seconds in ((b"{db1}:a", b"100"), (b"{db1}:b", b"300"), (b"{db2}:a", b"900"), (b"{db1}x", b"7")):
+        ours.call(b"SET", key, b"v", b"EX", seconds)
+    ours.pipeline([[b"SET", b"{db1}:lasting", b"v"], [b"SET", b"{db3}:lasting", b"v"]])
+
+    found = parse_fields(render(ours, ["prefixes"]))
+    assert re.fullmatch("keys=3,expires=2,avg_ttl=(199[0-9]{3}|200000),subexpiry=0", found["prefix_db1"])
+    assert re.fullmatch("keys=1,expires=1,avg_ttl=(899[0-9]{3}|900000),subexpiry=0", found["prefix_db2"])
+    assert found["prefix_db3"] == "keys=1,expires=0,avg_ttl=0,subexpiry=0"
+
+
 def test_the_reply_is_a_text_for_people(ours: Ours) -> None:
     ours.call(b"HELLO", b"3")
     reply = ours.value(b"INFO", b"keyspace")
