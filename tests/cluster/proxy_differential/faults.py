@@ -230,7 +230,7 @@ class Endpoints:
 
     def _clean_up(self, peer_port: int) -> None:
         for port in (self.port, peer_port):
-            with self._wire(port, ["FLUSHALL", "FUNCTION FLUSH", "SCRIPT FLUSH"]) as wire:
+            with self._wire(port, ["FLUSHALL", "FUNCTION FLUSH", "SCRIPT FLUSH", "ACL LOG RESET"]) as wire:
                 for number in DATABASES:
                     wire.call(b"SELECT", b"%d" % number)
                     names = decoded(wire.call(b"FT._LIST"))

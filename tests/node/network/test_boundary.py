@@ -53,7 +53,7 @@ async def test_a_retry_that_breaks_closes_its_client():
     pump, client = Mock(), Mock(notes={})
     client.to_resend.side_effect = ValueError
     async with trio.open_nursery() as nursery:
-        Retries(pump, nursery.start_soon, lambda: 1000, Mock()).settle(client, Mock())
+        Retries(pump, nursery.start_soon, lambda: 1000, Mock(), Mock(), Mock()).settle(client, Mock())
     assert pump.close.call_args.args[0] is client
 
 
