@@ -108,7 +108,9 @@ def choose(words: Sequence[bytes]) -> Choice:
     """Reads the arguments of INFO."""
     if len(words) < len(_TITLES) and sum(map(len, words)) <= _REMEMBERED_BYTES_MAX:
         return _remembered_choice(*words)
-    return _choice(*{word.lower() for word in with_checkpoints(words) if len(word) <= _REMEMBERED_BYTES_MAX})
+
+    # A long word names no section. It is cut and not left out, because no words at all mean the default.
+    return _choice(*{word[:_REMEMBERED_BYTES_MAX].lower() for word in with_checkpoints(words)})
 
 
 def _choice(*words: bytes) -> Choice:

@@ -35,6 +35,8 @@ def titles(text: str) -> list[str]:
         (["memory"], ["Memory"]),
         (["stats", "Server", "stats", "nothing"], ["Server", "Stats"]),
         (["nothing"], []),
+        (["x" * 300], []),
+        (["x" * 300, "memory"], ["Memory"]),
     ],
 )
 def test_info_returns_the_requested_sections(ours: Ours, wanted: list[str], shown: list[str]) -> None:
