@@ -1,12 +1,13 @@
 """INFO through the proxy: the router's own reply, with the primaries' data added up.
 
 For each INFO the router asks the primaries for the sections that it needs, and waits for them at most WAIT_S.
-A primary that misses that time counts with its last report, and no later INFO waits for it until it has
-answered. Clients that come while the primaries are being asked share the next round of questions.
+A primary that misses that time counts with its last report. Clients that come while the primaries are being
+asked share the next round of questions, and no round waits for the request of an earlier one.
 """
 
 from __future__ import annotations
 
+import math
 import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence, Set
@@ -35,12 +36,15 @@ type Lines = dict[str, bytes]  # of each section, by its name
 type Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a request to the primary of a slot
 
 WAIT_S: Final = 0.2
+WHOLE_REPORT_LASTS_S: Final = 0.1
 FORMER_PRIMARIES_MAX: Final = 1_000
 OF_PRIMARIES: Final = ("persistence", "search", "tiering", "compression")  # about things that a router lacks
 SUMMED_SECTIONS: Final = frozenset(
     {"memory", "stats", "replication", "commandstats", "keyspace", "namespaces", "hitratio", *OF_PRIMARIES}
 )
 WITH_COUNTERS: Final = frozenset({"memory", "stats", "commandstats", "namespaces"})
+# Few clients want `hitratio`, and it is long with many namespaces.
+WHOLE_REPORT: Final = (SUMMED_SECTIONS - {"hitratio"}) | {"server"}
 
 # The beginnings of the names that only the primaries report, by section.
 PREFIXES: Final = {section: (f"{section}_",) for section in OF_PRIMARIES} | {
@@ -78,13 +82,14 @@ class PrimaryReports:
     Args:
         start: runs a task as long as the router does.
     Attributes:
-        silent: nobody waits for these primaries until they have answered.
+        silent: the primaries whose last reply was late, or an error.
     """
 
     def __init__(self, start: Callable[..., None]) -> None:
         self._start = start
         self._by_run: dict[bytes, Lines] = {}  # by run_id, the newest last; former primaries stay for a while
         self._run_at: dict[Address, bytes] = {}  # the run_id of each present primary that has answered
+        self._whole_at_s: dict[Address, float] = {}  # when each last sent a WHOLE_REPORT
         self._owners: tuple[Address, ...] = ()
         self.silent: set[Address] = set()
 
@@ -104,10 +109,16 @@ class PrimaryReports:
             self._owners = routes.owners
             self.silent &= set(routes.owners)
             self._run_at = {each: self._run_at[each] for each in routes.owners if each in self._run_at}
+            self._whole_at_s = {each: at_s for each, at_s in self._whole_at_s.items() if each in self._run_at}
+
+        # A primary may fall silent at any time, so the sections that nobody asks for must stay recent too.
+        oldest_s = min((self._whole_at_s.get(each, -math.inf) for each in self._owners), default=-math.inf)
+        if trio.current_time() - oldest_s >= WHOLE_REPORT_LASTS_S:
+            return names | WHOLE_REPORT
 
         # Counters belong to a process, and `server` names it. Only `stats` shows that they were reset.
         if names.isdisjoint(WITH_COUNTERS):
-            return names if len(self._run_at) == len(self._owners) else names | {"server"}
+            return names
         has_former = len(self._by_run) > len(self._run_at)
         return names | ({"server", "stats"} if has_former else {"server"})
 
@@ -129,12 +140,14 @@ class PrimaryReports:
 
     async def _ask_all(self, routes: SlotOwners, names: frozenset[str], ask: Ask) -> None:
         names = self.needed_for(routes, names)
+
+        # A silent primary without a request under way may have recovered long ago, so it is awaited too.
+        awaited: dict[Address, trio.Event] = {}
         for address, slot in zip(routes.owners, routes.slots, strict=True):
             if address not in self._asking:
-                self._asking[address] = trio.Event()
+                awaited[address] = self._asking[address] = trio.Event()
                 self._start(self._fetch, address, slot, names, ask)
 
-        awaited = {address: self._asking[address] for address in routes.owners if address not in self.silent}
         with trio.move_on_after(WAIT_S):
             for answered in awaited.values():
                 await answered.wait()
@@ -157,7 +170,12 @@ class PrimaryReports:
 
         report = self._by_run.pop(run, {})
         if _was_reset(report, sections):
-            self.reset()
+            self._forget_counters([report])
+        if names >= WHOLE_REPORT:
+            self._whole_at_s[address] = trio.current_time()
+        elif not report:  # the primary has restarted
+            self._whole_at_s.pop(address, None)
+
         for name in request_for(names)[1]:
             report[name] = sections.get(name, b"")
 
@@ -169,8 +187,17 @@ class PrimaryReports:
             del self._by_run[next(each for each in self._by_run if each not in self._run_at.values())]
 
     def reset(self) -> None:
-        """CONFIG RESETSTAT has succeeded: former primaries no longer count."""
+        """CONFIG RESETSTAT has succeeded on all primaries."""
+        self._forget_counters(self._by_run.values())
+
+    def _forget_counters(self, reports: Iterable[Lines]) -> None:
+        """Drops the counters of these reports, and the former primaries. The next request asks for all."""
+        for report in reports:
+            for name in WITH_COUNTERS - {"memory"}:  # its sizes are still true
+                report.pop(name, None)
+
         self._by_run = {each: self._by_run[each] for each in self._run_at.values() if each in self._by_run}
+        self._whole_at_s = {}
 
     # --- joining --------------------------------------------------------------------------------------
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
@@ -49,6 +50,7 @@ INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a sect
 # A join without a task holds all clients, and each is computed for one client alone.
 GATHERED_REPLIES_MAX: Final = 32
 GATHERED_BYTES_MAX: Final = 8_192
+GATHERED_ENTRIES_MAX: Final = 64  # of the router's own log; more would hardly fit in those bytes
 SHORT_REPORTS: Final = frozenset(
     {"total", "latest", "history", "newest_calls", "newest_entries", "denials", "memory_stats"}
 )
@@ -69,6 +71,14 @@ class _Question(NamedTuple):
     is_loading: bool
     hides_cluster: bool
     users: bytes
+
+
+class _Unjoined(NamedTuple):
+    """The primaries' replies to a gathered report, which its client's task is about to join."""
+
+    words: list[bytes]
+    of_primaries: Mapping[Address, bytes]
+    expires_ms: int
 
 
 def _info_steps(client: Client, text: SharedSteps[bytes]) -> Steps[Reply]:
@@ -110,6 +120,7 @@ class Monitoring:
         self._last_gatherer_id = 0  # of the client whose INFO was last sent without a task
         self._info_patience = Patience(round(1000 * info.WAIT_S))
         self._report_patience = Patience(round(1000 * reports.WAIT_S))
+        self._unjoined: dict[int, _Unjoined] = {}  # by the client's id
         self._users = ClusterUserFigures(router, start)
         self._router = router
         self.loading = LoadingWatch(router)
@@ -225,6 +236,7 @@ class Monitoring:
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]
     ) -> Steps[Reply]:
         """A command with a `report`. The router runs it first, and so checks its arguments."""
+        unjoined = self._unjoined.pop(client.id, None)
         own = b""
         try:
             reply = run_here(client, words)
@@ -235,11 +247,23 @@ class Monitoring:
             if not error.failure.text.startswith(reports.NO_SAMPLES.encode()):
                 raise
 
+        changes = _changes(name, words)
+        if unjoined is not None and unjoined.words == words:
+            of_primaries = unjoined.of_primaries
+        else:
+            of_primaries = await self._ask_primaries(links, words, changes=changes)
+
+        logs = self._sibling_logs
+        of_siblings = {} if logs is None else await logs.reports(name, words, changes=changes)
+        return in_slices(_joined_report(client, name, words, own, of_siblings, of_primaries))
+
+    async def _ask_primaries(
+        self, links: NodeConnections, words: list[bytes], *, changes: bool
+    ) -> Mapping[Address, bytes]:
         plain = replace(self._states.for_no_database(links).identity, resp=2, tracking=(), owner=0)
         links = self._states.links_for(plain)
         request = encode_command(*words)
         routes = links.routes
-        changes = _changes(name, words)
 
         async def ask(slot: int) -> bytes:
             with trio.move_on_after(math.inf if changes else reports.WAIT_S):
@@ -251,10 +275,7 @@ class Monitoring:
             return timed_out(slot, 0)
 
         replies = await gather([partial(ask, slot) for slot in routes.slots])
-        logs = self._sibling_logs
-        of_siblings = {} if logs is None else await logs.reports(name, words, changes=changes)
-        of_primaries = dict(zip(routes.owners, replies, strict=True))
-        return in_slices(_joined_report(client, name, words, own, of_siblings, of_primaries))
+        return dict(zip(routes.owners, replies, strict=True))
 
     # --- first attempts without a task (gatherers.py) -------------------------------------------------
 
@@ -269,6 +290,9 @@ class Monitoring:
         """Answers the clients that have waited long enough for a primary."""
         self._info_patience.tick(now_ms)
         self._report_patience.tick(now_ms)
+
+        # A client may leave before its task has begun.
+        self._unjoined = {each: kept for each, kept in self._unjoined.items() if now_ms < kept.expires_ms}
 
     def _gather_info(self, client: Client, words: list[bytes]) -> bool:
         choice = choose(words[1 : 1 + INFO_SECTIONS_MAX])
@@ -314,13 +338,35 @@ class Monitoring:
             or not _may_gather(routes, self._report_patience)
         ):
             return False
+
         try:
-            own = client.encoded(run_here(client, words))
+            reply = run_here(client, words)
         except CommandError:  # `_report` gets it again, and replies with it
             return False
+        if isinstance(reply, list) and len(reply) > GATHERED_ENTRIES_MAX:
+            return False
 
-        join = partial(_join_report, client, name, words, own, routes.owners)
+        join = partial(self._join_report, client, name, words, client.encoded(reply), routes.owners)
         return client.gather(routes.slots, join, None, 1, self._report_patience)
+
+    def _join_report(
+        self,
+        client: Client,
+        name: str,
+        words: list[bytes],
+        own: bytes,
+        primaries: Sequence[Address],
+        replies: list[bytes],
+    ) -> bytes | None:
+        """None for what needs steps, or the counting of an error. `_report` goes on with these replies."""
+        of_primaries = dict(zip(primaries, replies, strict=True))
+        if len(own) + sum(map(len, replies)) <= GATHERED_BYTES_MAX:
+            with suppress(CommandError):
+                return client.encoded(at_once(_joined_report(client, name, words, own, {}, of_primaries)))
+
+        expires_ms = self._router.engine.monotonic_now_ms + round(1000 * reports.WAIT_S)
+        self._unjoined[client.id] = _Unjoined(words, of_primaries, expires_ms)
+        return None
 
 
 def _changes(name: str, words: list[bytes]) -> bool:
@@ -329,24 +375,6 @@ def _changes(name: str, words: list[bytes]) -> bool:
 
 def _may_gather(routes: SlotOwners, patience: Patience) -> bool:
     return bool(routes.slots) and (len(patience) + 1) * len(routes.slots) <= GATHERED_REPLIES_MAX
-
-
-def _join_report(
-    client: Client,
-    name: str,
-    words: list[bytes],
-    own: bytes,
-    primaries: Sequence[Address],
-    replies: list[bytes],
-) -> bytes | None:
-    """None for what needs steps, or the counting of an error."""
-    if len(own) + sum(map(len, replies)) > GATHERED_BYTES_MAX:
-        return None
-    try:
-        steps = _joined_report(client, name, words, own, {}, dict(zip(primaries, replies, strict=True)))
-        return client.encoded(at_once(steps))
-    except CommandError:
-        return None
 
 
 def _joined_report(

@@ -10,7 +10,7 @@ from client.topology import Address, parse_fields
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.requests.steps import at_once
 from node.monitoring.info import collect_lines, section_names
-from router.proxy.info import WAIT_S, PrimaryReports
+from router.proxy.info import WAIT_S, WHOLE_REPORT_LASTS_S, PrimaryReports
 from router.proxy.slot_owners import SlotOwners
 from tests.support.oracle import Ours
 
@@ -27,6 +27,7 @@ class Shards:
 
     async def ask(self, slot, request):
         self.asked += 1
+        self.last_request = request
         if slot == 1:
             await self.awake.wait()
         return self.nodes[slot].feed(request)
@@ -131,3 +132,40 @@ async def test_a_restart_is_noticed_though_other_sections_were_asked_for_first(s
 
     found = await shards.info("keyspace", "stats")
     assert (found["db0"][:6], found["keyspace_hits"]) == ("keys=3", 3)
+
+
+async def test_a_silent_primary_has_recent_figures_in_sections_that_nobody_asked_for(shards, autojump_clock):
+    await shards.info("replication")
+    shards.run(1, "SET c 1", "GET c")
+    await shards.info("replication")
+    assert b"commandstats" not in shards.last_request
+
+    autojump_clock.jump(WHOLE_REPORT_LASTS_S)
+    await shards.info("replication")
+    shards.awake = trio.Event()
+    found = await shards.info()
+    assert (found["db0"][:7], found["cmdstat_get"][:8]) == ("keys=5,", "calls=5,")
+
+
+@pytest.mark.parametrize("is_through_router", [True, False])
+async def test_a_failover_does_not_bring_back_calls_from_before_a_reset(
+    shards, autojump_clock, is_through_router
+):
+    await shards.info()
+    for slot in (0, 1):
+        shards.run(slot, "CONFIG RESETSTAT")
+    if is_through_router:
+        shards.reports.reset()
+    else:
+        await shards.info("stats")
+
+    shards.run(0, *["PING"] * 20)  # its count of commands no longer shows the reset
+    shards.nodes[1], shards.ports[1] = Ours(), 3
+    shards.run(1, "GET a")
+    assert (await shards.info())["cmdstat_get"].startswith("calls=1,")
+
+
+async def test_a_reset_of_one_primary_leaves_the_counters_of_the_other(shards, autojump_clock):
+    await shards.info()
+    shards.run(1, "CONFIG RESETSTAT")
+    assert (await shards.info())["keyspace_hits"] == 1

@@ -6,8 +6,9 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from client.resp import encode_bulk
+from client.resp import encode_array, encode_bulk
 from client.topology import Address, parse_fields
+from router.proxy.monitoring import GATHERED_BYTES_MAX, GATHERED_ENTRIES_MAX, Monitoring
 from router.time_limits import REFUSAL_LASTS_MS
 from tests.node.replication.parts import Client
 from tests.router.proxy.scripted_nodes import Cluster
@@ -61,6 +62,42 @@ async def test_info_goes_on_with_the_last_report_of_a_primary_that_falls_silent(
         await scripted.send("INFO keyspace stats")
         fields = parse_fields(await scripted.outcome())
         assert (fields["db0"][:7], fields["grapevine_silent_primaries"]) == (f"keys={keys},", str(silent))
+
+
+async def test_info_is_current_again_once_a_silent_primary_has_answered(scripted):
+    scripted.replies["a"] = [keyspace_report(1), b"", keyspace_report(3)]
+    for _ in range(2):
+        await scripted.send("INFO keyspace stats")
+        fields = parse_fields(await scripted.outcome())
+    assert fields["grapevine_silent_primaries"] == "1"
+
+    await scripted.last_stream.send_all(keyspace_report(2))
+    await scripted.send("INFO keyspace stats")
+    fields = parse_fields(await scripted.outcome())
+    assert (fields["db0"][:7], fields["grapevine_silent_primaries"]) == ("keys=3,", "0")
+
+
+async def test_a_long_report_is_asked_for_once(scripted):
+    scripted.router.config.set_many([("slowlog-log-slower-than", "-1")])
+    scripted.router.slow_commands.slow_log.reset()
+    for number in range(4):
+        entry = encode_array([b":%d\r\n" % number, b":1\r\n", encode_bulk(b"x" * GATHERED_BYTES_MAX)])
+        scripted.replies["a"] = [encode_array([entry])] * 2
+        await scripted.send("SLOWLOG GET 128")
+        assert [each[0] for each in await scripted.outcome()] == [number]
+    assert len(scripted.received) == 4
+
+
+async def test_a_long_log_of_the_router_is_not_gathered(scripted, monkeypatch):
+    scripted.replies["a"] = [b"*0\r\n"] * 2
+    await scripted.send("SLOWLOG GET -1")
+    await scripted.outcome()
+
+    own = [[number, 1] for number in range(GATHERED_ENTRIES_MAX + 1)]
+    monkeypatch.setattr("router.proxy.monitoring.run_here", lambda _client, _words: own)
+    monkeypatch.delattr(Monitoring, "_join_report")
+    await scripted.send("SLOWLOG GET -1")
+    assert await scripted.outcome() == own
 
 
 async def test_a_gathered_report_goes_on_without_a_silent_primary_and_ignores_its_late_reply(scripted):
