@@ -380,7 +380,9 @@ cdef int _sort_generic(Session s, bint may_store) except -1:
         return 0
     if asked.store_index == 0:
         s.reply_array((end - start) * len(asked.gets))
-    cdef list values = [], patterns = asked.gets or [_Pattern(b"#")]
+
+    values = []
+    patterns = asked.gets or [_Pattern(b"#")]
     for index in range(start, end):
         for pattern in patterns:
             value = _look_up(s, pattern, rows.element(index))

@@ -47,7 +47,9 @@ cdef int _pop(Session s, bint highest) except -1:
     nested = s.argc == 3 and s.resp >= 3
     if not edit_at(s, 1, &editor):
         return 0
-    if count > 1 or editor.entry == NULL:  # a run would be counted, and none is empty
+
+    # Counting a small set takes a pass over it. One pop can do without, because a set that exists has a member.
+    if count > 1 or editor.entry == NULL:
         count = min(count, edit_count(&editor))
     s.reply_array(count if nested else count * 2)
     if count == 0:

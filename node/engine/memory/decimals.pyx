@@ -4,15 +4,13 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
 from node.engine.memory.span cimport int64_to_bytes
+from node.engine.memory.uint128 cimport uint128_t
 
 cdef extern from "stdlib.h" nogil:
     long double strtold(const char *text, char **end)
 
 cdef extern from "stdio.h" nogil:
     int snprintf(char *into, size_t room, const char *format, ...)
-
-cdef extern from *:
-    ctypedef unsigned long long uint128_t "unsigned __int128"
 
 cdef enum:
     FRACTION_BITS = 71  # such a fraction times 10**17 still fits into 128 bits

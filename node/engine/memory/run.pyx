@@ -8,8 +8,10 @@
     F1 xx  F2 xxx  F3 xxxx  F4 xxxxxxxx      integers of 16, 24, 32, 64 bits, little endian
     F5 xxxxxxxx                    a double (scores that are not integers)
 
-A text that is a canonical decimal is stored as that integer and reads back the same, so equal texts always have equal elements. A
-run has no header and no back lengths. It is stored inside its key's entry, whose length field bounds it, and small collections
+A text that is a canonical decimal is stored as that integer and reads back the same. It takes its shortest form, so equal texts
+have equal elements, except in an intset (intset.pyx), which widens them.
+
+A run has no header and no back lengths. It is stored inside its key's entry, whose length field bounds it, and small collections
 are read from the front anyway. The element heads are those of Redis's listpack, which needs 7 more bytes plus one per element. A
 typical five-field hash is 10 % smaller here.
 

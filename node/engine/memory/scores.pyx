@@ -15,6 +15,7 @@ from libc.string cimport memcpy, memset
 
 from node.engine.memory.characters cimport is_space
 from node.engine.memory.span cimport Span, int64_to_bytes
+from node.engine.memory.uint128 cimport uint128_t
 
 cdef extern from "Python.h":
     char *PyOS_double_to_string(double value, char format_code, int precision, int flags, int *type) except NULL
@@ -24,7 +25,6 @@ cdef extern from "stdio.h" nogil:
     int snprintf(char *into, size_t room, const char *format, ...)
 
 cdef extern from *:
-    ctypedef unsigned long long uint128_t "unsigned __int128"
     int __builtin_clzll(uint64_t word) noexcept nogil
 
 cdef enum:
