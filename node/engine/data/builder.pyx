@@ -5,10 +5,11 @@ has the same encoding as a written one.
 """
 
 cimport cython
+from libc.math cimport signbit
 from libc.stdint cimport uint8_t
 
 from node.engine.memory.buf cimport buf_append, buf_free
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint_quietly
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_FIELD,
     ENCODING_NONE,
@@ -188,6 +189,7 @@ cdef class Builder:
 
         if self.run.used_bytes == 0:
             for index in range(self.count):
+                checkpoint_quietly(ITEM_WORK)
                 number = item_of_int64((<int64_t *> self.numbers.data)[index])
                 run_append(&self.run, &number)
 
@@ -222,10 +224,10 @@ cdef class Builder:
         cdef bint fits = (
             self.count < self.keyspace.limits.zset_run_members and member.len_bytes <= self.keyspace.limits.zset_run_value_bytes
         )
-        if fits and (self.object == NULL or self.is_unordered):
-            score += 0.0  # a small sorted set has no -0
+        cdef bint is_minus_zero = score == 0 and signbit(score)
 
-        if self.object == NULL and fits and self._follows_last_pair(member, score):
+        # Only a large sorted set keeps the sign of -0, so that score waits in a structure until the size is known.
+        if self.object == NULL and fits and not is_minus_zero and self._follows_last_pair(member, score):
             member_item = item_of(member)
             score_item = item_of_double(score)
             if not self._append(&member_item, &score_item):

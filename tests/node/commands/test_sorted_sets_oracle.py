@@ -300,3 +300,16 @@ def test_a_score_below_zero_by_nothing_reads_as_redis_shows_it(theirs: Wire) -> 
         *([b"ZADD", b"y", b"-0.0", large], [b"ZSCORE", b"y", large], [b"DEL", b"z", b"y"]),
     ]
     assert Ours().pipeline(steps) == theirs.pipeline(steps)
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize("size", [5, 200])
+def test_only_a_large_sorted_set_is_loaded_with_the_sign_of_zero(theirs: Wire, size: int) -> None:
+    ours, long_member = Ours(), b"m" * 100
+    pairs = [word for number in range(1, size) for word in (b"%d" % number, b"%d" % number)]
+    ours.pipeline([[b"ZADD", b"z", b"1", long_member, b"-0", b"zero", *pairs], [b"ZREM", b"z", long_member]])
+    payload = ours.value(b"DUMP", b"z")
+    assert isinstance(payload, bytes)
+
+    steps = [[b"RESTORE", b"y", b"0", payload, b"REPLACE"], [b"ZSCORE", b"y", b"zero"], [b"DEL", b"y"]]
+    assert ours.pipeline(steps) == theirs.pipeline(steps)
