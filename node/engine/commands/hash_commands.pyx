@@ -352,13 +352,13 @@ cdef int _hrandfield(Session s) except -1:
         if hash_members(entry) != NULL:
             member = sample_one(s.keyspace, hash_members(entry))
             return s.reply_bulk(entry_key(member))
-        return reply_picked_of_run(s, entry_run(entry), live, -1, True, False)
+        return reply_picked_of_run(s, entry_run(entry), live, -1, 2, False)
     if not picks_fit(s, wanted):
         return 0
     wanted = min(wanted, live)
     s.reply_array(abs(wanted) * (2 if with_values and s.resp < 3 else 1))
     if hash_members(entry) == NULL:
-        return reply_picked_of_run(s, entry_run(entry), live, wanted, True, with_values)
+        return reply_picked_of_run(s, entry_run(entry), live, wanted, 2, with_values)
     return reply_picked(s, hash_members(entry), live, wanted, with_values)
 
 

@@ -15,9 +15,9 @@ cdef bint picks_fit(Session s, int64_t wanted) except -1
 # Writes random elements out of the `live` unexpired ones. A positive `wanted` (at most `live`) picks distinct elements; a negative
 # one picks -wanted elements with repeats. With values, each element is a pair, which RESP3 wraps in its own array.
 cdef int reply_picked(Session s, Members *members, int64_t live, int64_t wanted, bint with_values) except -1
-# Like reply_picked, for a run. Each element takes one item of the run, or two if `paired` is set.
-cdef int reply_picked_of_run(Session s, Span run, int64_t live, int64_t wanted, bint paired, bint with_values) except -1
-# Returns where each of a run's `live` elements or pairs begins. The caller frees the array.
-cdef const uint8_t **places_in_run(Span run, int64_t live, bint paired) except NULL
-# Returns one of those places that the `drawn` earlier calls have not returned.
-cdef const uint8_t *draw_place(Session s, const uint8_t **places, int64_t drawn, int64_t live) noexcept
+# Like reply_picked, for a run in which each element takes `items_each` items.
+cdef int reply_picked_of_run(Session s, Span run, int64_t live, int64_t wanted, int items_each, bint with_values) except -1
+# Returns where each of a run's `live` elements begins. The caller frees the array.
+cdef const uint8_t **places_in_run(Span run, int64_t live, int items_each) except NULL
+# Returns `wanted` distinct ranks below `live` in random order, at a cost that depends only on `wanted`. The caller frees the array.
+cdef int64_t *draw_ranks(Session s, int64_t live, int64_t wanted) except NULL

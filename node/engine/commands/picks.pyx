@@ -5,12 +5,12 @@ SSCAN with a value after each name, and HRANDFIELD relates to SRANDMEMBER in the
 """
 
 from libc.stdint cimport INT64_MIN, uint32_t
-from libc.stdlib cimport free, malloc
+from libc.stdlib cimport calloc, free, malloc
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint, checkpoint_quietly
 from node.engine.memory.entry cimport Entry, entry_key, entry_run
-from node.engine.memory.run cimport Item, item_text, run_at, run_next, run_skip
+from node.engine.memory.run cimport Item, count_run_work, item_text, run_at, run_next, run_skip
 from node.engine.data.sample cimport sample_below, sample_one, sample_several
 from node.engine.commands.scan cimport scan_begin_members, scan_members, scan_reply, scan_wants
 from node.engine.memory.table cimport GATHER_MAX
@@ -99,45 +99,83 @@ cdef int reply_picked(Session s, Members *members, int64_t live, int64_t wanted,
     return 0
 
 
-cdef const uint8_t **places_in_run(Span run, int64_t live, bint paired) except NULL:
+cdef const uint8_t **places_in_run(Span run, int64_t live, int items_each) except NULL:
     cdef const uint8_t **places = <const uint8_t **> malloc(<size_t> live * sizeof(const uint8_t *))
     cdef const uint8_t *at = run.at
     cdef int64_t index
+    cdef int _item
     if places == NULL:
         raise MemoryError(f"no memory for the places of {live} elements")
 
+    count_run_work(run.len_bytes)
     for index in range(live):
         places[index] = at
-        at = run_skip(at)
-        if paired:
+        for _item in range(items_each):
             at = run_skip(at)
     return places
 
 
-cdef const uint8_t *draw_place(Session s, const uint8_t **places, int64_t drawn, int64_t live) noexcept:
-    cdef int64_t index = drawn + sample_below(s.keyspace, live - drawn)
-    cdef const uint8_t *place = places[index]
-    places[index] = places[drawn]
-    return place
+# Adds a rank to an open-addressed table, in which 0 marks a free slot. False: it was there already.
+cdef inline bint _note_rank(int64_t *slots, int64_t slot_count, int64_t rank) noexcept:
+    cdef int64_t at = rank & (slot_count - 1)
+    while slots[at] != 0:
+        if slots[at] == rank + 1:
+            return False
+        at = (at + 1) & (slot_count - 1)
+
+    slots[at] = rank + 1
+    return True
 
 
-cdef int reply_picked_of_run(Session s, Span run, int64_t live, int64_t wanted, bint paired, bint with_values) except -1:
+# Floyd's algorithm: each draw allows one more rank, and takes that one in place of a repetition. So no draw is wasted.
+cdef int64_t *draw_ranks(Session s, int64_t live, int64_t wanted) except NULL:
+    cdef int64_t slot_count = 1
+    cdef int64_t index, highest, rank, other
+    cdef int64_t *ranks
+    while slot_count < 2 * wanted:
+        slot_count *= 2
+
+    ranks = <int64_t *> calloc(<size_t> (wanted + slot_count), sizeof(int64_t))  # the table follows the ranks
+    if ranks == NULL:
+        raise MemoryError(f"no memory to pick {wanted} elements")
+
+    for index in range(wanted):
+        checkpoint_quietly(ITEM_WORK)
+        highest = live - wanted + index
+        rank = sample_below(s.keyspace, highest + 1)
+        if not _note_rank(ranks + wanted, slot_count, rank):
+            rank = highest
+            _note_rank(ranks + wanted, slot_count, rank)
+
+        # High ranks are drawn late, so each goes to a random position.
+        other = sample_below(s.keyspace, index + 1)
+        ranks[index] = ranks[other]
+        ranks[other] = rank
+    return ranks
+
+
+cdef int reply_picked_of_run(Session s, Span run, int64_t live, int64_t wanted, int items_each, bint with_values) except -1:
+    cdef const uint8_t *end = run.at + run.len_bytes
     cdef const uint8_t **places
-    cdef const uint8_t *at
-    cdef int64_t index
+    cdef int64_t *ranks = NULL
+    cdef int64_t index, rank
     if abs(wanted) == 1:
-        return _reply_at(s, run_at(run, sample_below(s.keyspace, live) << paired), run.at + run.len_bytes, with_values)
+        return _reply_at(s, run_at(run, sample_below(s.keyspace, live) * items_each), end, with_values)
 
-    places = places_in_run(run, live, paired)
+    places = places_in_run(run, live, items_each)
     try:
+        if 0 < wanted < live:
+            ranks = draw_ranks(s, live, wanted)
+
         for index in range(abs(wanted)):
             if wanted < 0:
-                at = places[sample_below(s.keyspace, live)]
+                rank = sample_below(s.keyspace, live)
             elif wanted == live:  # keep their order, as Redis does
-                at = places[index]
+                rank = index
             else:
-                at = draw_place(s, places, index, live)
-            _reply_at(s, at, run.at + run.len_bytes, with_values)
+                rank = ranks[index]
+            _reply_at(s, places[rank], end, with_values)
     finally:
+        free(ranks)
         free(places)
     return 0

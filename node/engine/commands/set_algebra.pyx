@@ -15,7 +15,7 @@ from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint, 
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_type
 from node.engine.data.keyspace cimport EXPIRY_NONE, Key
 from node.engine.structures.intset cimport Intset, intset_at, intset_seek, sort_numbers
-from node.engine.structures.members cimport Members, members_count, members_prefetch, members_remove, members_reserve
+from node.engine.structures.members cimport Members, members_count, members_find, members_prefetch, members_remove, members_reserve
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.resp cimport resp_bulk
 from node.engine.requests.session cimport Session
@@ -266,10 +266,12 @@ cdef int _subtract(Session s, Operand *operands, int count, Results *results) ex
             return 0
         total += operands[other].count
     # Choose the cheaper way: look up each member in all other sets, or remove the others' members from a copy of the first.
-    # A reply needs no copy otherwise, and that of a small set keeps the set's order.
+    # A reply needs no copy otherwise.
     if results.members == NULL:
         total += COPY_LOOKUPS * operands[0].count
-    if total < operands[0].count * (count - 1) // 2 and (results.members != NULL or set_members(operands[0].entry) != NULL):
+    if total < operands[0].count * (count - 1) // 2:
+        if results.members == NULL and set_members(operands[0].entry) == NULL:
+            return _subtract_in_order(s, operands, count, results)
         return _subtract_from_copy(s, operands, count, results)
     if _open_intsets(operands, count):
         return _filter_numbers(s, operands, count, False, results)
@@ -301,6 +303,24 @@ cdef int _subtract_from_copy(Session s, Operand *operands, int count, Results *r
         while elements_next(&elements, &member):
             checkpoint(LOOKUP_WORK + member.len_bytes)
             members_remove(&s.keyspace.store, results.members, member)
+    return 0
+
+
+# The reply for a small set keeps the set's order, so the copy only tells which members remain.
+cdef int _subtract_in_order(Session s, Operand *operands, int count, Results *results) except -1:
+    cdef Results rest = Results(0, INT64_MAX, NULL, set_begin(s.keyspace), NULL)
+    cdef Elements elements
+    cdef Span member
+    try:
+        _subtract_from_copy(s, operands, count, &rest)
+
+        elements_begin(operands[0].entry, &elements)
+        while elements_next(&elements, &member):
+            checkpoint(LOOKUP_WORK + member.len_bytes)
+            if members_find(&s.keyspace.store, rest.members, member) != NULL:
+                _add(s, results, member)
+    finally:
+        free_temporary(&s.keyspace.store, &rest.members.head)
     return 0
 
 

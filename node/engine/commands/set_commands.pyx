@@ -6,18 +6,17 @@ or as DEL if it popped them all.
 
 from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport free
-from libc.string cimport memmove, memset
 
 from node.engine.commands.common cimport effect_delete, find_typed, read_typed
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport TYPE_SET, Entry, entry_key, entry_run, entry_type
 from node.engine.data.keyspace cimport Edit, Key
 from node.engine.structures.intset cimport Intset, intset_at
 from node.engine.structures.members cimport Members, members_random, members_remove
 from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.commands.picks cimport (
-    draw_place,
+    draw_ranks,
     picks_fit,
     picks_wanted,
     places_in_run,
@@ -40,33 +39,27 @@ from node.engine.data.sets cimport (
     set_intset,
     set_members,
     set_remove,
-    set_rewrite,
+    set_remove_at,
 )
-from node.engine.memory.span cimport Span, int64_to_bytes, span_of, span_to_int64
+from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of, span_to_int64
 
 cdef enum:
     POPPED_TOGETHER = 256  # members per replicated SREM; a command cannot halt within one
-    POPPED_SINGLY_MAX = 4  # more members leave a small set in one pass
-    POPPED = 0xFF  # marks their bytes; no element begins with it
-    DRAWN_MAX = 64
 
 
 # --- helpers -------------------------------------------------------------------------------------------
 
-# Returns the member of a run that starts at `at`.
-cdef inline Span _member_at(Span run, const uint8_t *at, uint8_t *digits) noexcept:
-    cdef Item item
-    run_next(at, run.at + run.len_bytes, &item)
-    return item_text(&item, digits)
-
-
 # Returns a random member of a small set of `count`.
 cdef Span _random_of_run(Session s, Entry *entry, int64_t count, uint8_t *digits) noexcept:
     cdef Py_ssize_t index = <Py_ssize_t> sample_below(s.keyspace, count)
+    cdef Span run = entry_run(entry)
     cdef Intset intset
+    cdef Item item
     if set_intset(entry, &intset):
         return span_of(digits, int64_to_bytes(intset_at(&intset, index), digits))
-    return _member_at(entry_run(entry), run_at(entry_run(entry), index), digits)
+
+    run_next(run_at(run, index), run.at + run.len_bytes, &item)
+    return item_text(&item, digits)
 
 
 # --- adding and removing -------------------------------------------------------------------------------
@@ -205,39 +198,39 @@ cdef int _srandmember(Session s) except -1:
         s.reply_array(count)
         return _reply_members(s, entry)
     s.reply_array(abs(wanted))
-    if set_intset(entry, &intset) and wanted <= min(count // 2, <int64_t> DRAWN_MAX):
-        return _reply_drawn(s, &intset, wanted)
+    if set_intset(entry, &intset):
+        return _reply_numbers(s, &intset, wanted)
     if set_members(entry) == NULL:
-        return reply_picked_of_run(s, entry_run(entry), count, wanted, False, False)
+        return reply_picked_of_run(s, entry_run(entry), count, wanted, 1, False)
     return reply_picked(s, set_members(entry), count, wanted, False)
 
 
-# Draws numbers without a pass over the intset. A positive count draws again after a repetition.
-cdef int _reply_drawn(Session s, const Intset *intset, int64_t wanted) except -1:
-    cdef int64_t drawn[DRAWN_MAX]
+# Like reply_picked, without a pass over the intset.
+cdef int _reply_numbers(Session s, const Intset *intset, int64_t wanted) except -1:
+    cdef int64_t *ranks = draw_ranks(s, intset.count, wanted) if wanted > 0 else NULL
     cdef uint8_t digits[24]
-    cdef int64_t number, earlier, count = 0
-    while count < abs(wanted):
-        number = intset_at(intset, <Py_ssize_t> sample_below(s.keyspace, intset.count))
-        if wanted > 0:
-            drawn[count] = number
-            earlier = 0
-            while drawn[earlier] != number:
-                earlier += 1
-            if earlier < count:
-                continue
-
-        s.reply_bulk(span_of(digits, int64_to_bytes(number, digits)))
-        count += 1
+    cdef int64_t index, rank
+    try:
+        for index in range(abs(wanted)):
+            rank = ranks[index] if wanted > 0 else sample_below(s.keyspace, intset.count)
+            s.reply_bulk(span_of(digits, int64_to_bytes(intset_at(intset, rank), digits)))
+    finally:
+        free(ranks)
     return 0
 
 
 # --- taking out at random ------------------------------------------------------------------------------
 
-cdef int _effect_srem(Session s, Key *key, int64_t count) except -1:
-    s.effect(<int> (2 + count))
-    s.effect_arg_word("SREM")
-    return s.effect_arg(key.name)
+# Writes the member that is number `index` of `count` to the reply and to the effects.
+cdef int _report_popped(Session s, Key *key, Span member, int64_t index, int64_t count) except -1:
+    checkpoint(LOOKUP_WORK)
+    if index % POPPED_TOGETHER == 0:
+        s.effect(2 + <int> min(count - index, <int64_t> POPPED_TOGETHER))
+        s.effect_arg_word("SREM")
+        s.effect_arg(key.name)
+
+    s.reply_bulk(member)
+    return s.effect_arg(member)
 
 
 cdef int _spop(Session s) except -1:
@@ -255,7 +248,7 @@ cdef int _spop(Session s) except -1:
     count = set_count(entry)
     if s.argc == 2:
         s.changed(1)
-        return _pop(s, &key, entry, count, 1)
+        return _pop_one(s, &key, entry, count)
     if wanted >= count:
         s.reply_set(count)
         _reply_members(s, entry)
@@ -268,89 +261,90 @@ cdef int _spop(Session s) except -1:
     s.changed(wanted)
     if wanted > POPPED_TOGETHER:
         begin_effects(s)
-    if wanted > POPPED_SINGLY_MAX and set_members(entry) == NULL:
+    if wanted == 1:
+        return _pop_one(s, &key, entry, count)
+    if set_members(entry) == NULL:
         return _pop_from_run(s, &key, entry, count, wanted)
-    return _pop(s, &key, entry, count, wanted)
+    return _pop_from_table(s, &key, entry, wanted)
 
 
-# Removes `wanted` random members, and writes each as a bulk string.
-cdef int _pop(Session s, Key *key, Entry *entry, int64_t count, int64_t wanted) except -1:
+# A shorter run may need a new block. So the member is copied, and replicas hear of it only when it is gone.
+cdef int _pop_one(Session s, Key *key, Entry *entry, int64_t count) except -1:
     cdef Members *members = set_members(entry)
     cdef uint8_t digits[24]
-    cdef Span member
     cdef bint removed = False
+    cdef bytes copy
+    cdef Span member
+    if members != NULL:
+        copy = span_bytes(entry_key(members_random(members, s.keyspace.random())))
+    else:
+        copy = span_bytes(_random_of_run(s, entry, count, digits))
+
+    member = span_of(<const char *> copy, len(copy))
+    set_remove(s.keyspace, s.database, key, entry, member, &removed)
+    return _report_popped(s, key, member, 0, 1)
+
+
+# Pops some of a large set's members. A removal from a table cannot fail.
+cdef int _pop_from_table(Session s, Key *key, Entry *entry, int64_t wanted) except -1:
+    cdef Members *members = set_members(entry)
+    cdef Span member
     cdef int64_t index
     cdef Edit edit
-    if members != NULL and wanted < count:
-        s.keyspace.begin_edit(s.database, key, entry, &edit)
-        try:
-            for index in range(wanted):
-                checkpoint(LOOKUP_WORK)
-                if index % POPPED_TOGETHER == 0:
-                    _effect_srem(s, key, min(wanted - index, <int64_t> POPPED_TOGETHER))
-                member = entry_key(members_random(members, s.keyspace.random()))
-                s.reply_bulk(member)
-                s.effect_arg(member)
-                members_remove(&s.keyspace.store, members, member)
-        finally:
-            s.keyspace.end_edit(&edit)
-        return 0
-    for index in range(wanted):
-        checkpoint(LOOKUP_WORK)
-        if index % POPPED_TOGETHER == 0:
-            _effect_srem(s, key, min(wanted - index, <int64_t> POPPED_TOGETHER))
-        if members != NULL:
+    s.keyspace.begin_edit(s.database, key, entry, &edit)
+    try:
+        for index in range(wanted):
             member = entry_key(members_random(members, s.keyspace.random()))
-        else:
-            member = _random_of_run(s, entry, count - index, digits)
-        s.reply_bulk(member)
-        s.effect_arg(member)
-        entry = set_remove(s.keyspace, s.database, key, entry, member, &removed)
+            _report_popped(s, key, member, index, wanted)
+            members_remove(&s.keyspace.store, members, member)
+    finally:
+        s.keyspace.end_edit(&edit)
     return 0
 
 
-# The same for some of a small set's members. They are struck out in a copy of its run.
+# Pops some of a small set's members. As in _pop_one, they are copied, removed and only then reported.
 cdef int _pop_from_run(Session s, Key *key, Entry *entry, int64_t count, int64_t wanted) except -1:
-    cdef Span run = entry_run(entry)
-    cdef const uint8_t **places = places_in_run(run, count, False)
-    cdef Buf rest = Buf(NULL, 0, 0)
+    cdef int64_t *offsets = draw_ranks(s, count, wanted)
+    cdef Buf popped = Buf(NULL, 0, 0)
     cdef const uint8_t *at
     cdef uint8_t digits[24]
-    cdef Span member
+    cdef Item item
     cdef int64_t index
     try:
-        buf_append(&rest, run.at, run.len_bytes)
+        _ranks_to_offsets(entry, count, offsets, wanted)
         for index in range(wanted):
-            if index % POPPED_TOGETHER == 0:
-                _effect_srem(s, key, min(wanted - index, <int64_t> POPPED_TOGETHER))
-            at = draw_place(s, places, index, count)
-            member = _member_at(run, at, digits)
-            s.reply_bulk(member)
-            s.effect_arg(member)
-            memset(rest.data + (at - run.at), POPPED, <size_t> (run_skip(at) - at))
+            checkpoint(ITEM_WORK)
+            at = entry_run(entry).at + offsets[index]
+            buf_append(&popped, at, run_skip(at) - at)
 
-        set_rewrite(s.keyspace, s.database, key, entry, _close_gaps(&rest))
+        set_remove_at(s.keyspace, s.database, key, entry, offsets, wanted)
+
+        at = popped.data
+        for index in range(wanted):
+            at = run_next(at, popped.data + popped.used_bytes, &item)
+            _report_popped(s, key, item_text(&item, digits), index, wanted)
     finally:
-        buf_free(&rest)
-        free(places)
+        buf_free(&popped)
+        free(offsets)
     return 0
 
 
-cdef Span _close_gaps(Buf *run) noexcept:
-    cdef const uint8_t *at = run.data
-    cdef const uint8_t *end = run.data + run.used_bytes
-    cdef const uint8_t *kept
-    cdef Py_ssize_t len_bytes = 0
-    while at < end:
-        kept = at
-        while at < end and at[0] != POPPED:
-            at = run_skip(at)
-        memmove(run.data + len_bytes, kept, <size_t> (at - kept))
-        len_bytes += at - kept
+# Replaces each of `wanted` ranks in a small set of `count` by the offset of its member.
+cdef int _ranks_to_offsets(Entry *entry, int64_t count, int64_t *ranks, int64_t wanted) except -1:
+    cdef Span run = entry_run(entry)
+    cdef const uint8_t **places
+    cdef Intset intset
+    cdef int64_t index
+    if set_intset(entry, &intset):
+        for index in range(wanted):
+            ranks[index] *= intset.element_bytes
+        return 0
 
-        while at < end and at[0] == POPPED:
-            at += 1
-    return span_of(run.data, len_bytes)
+    places = places_in_run(run, count, 1)
+    for index in range(wanted):
+        ranks[index] = places[ranks[index]] - run.at
+    free(places)
+    return 0
 
 
 # --- walking -------------------------------------------------------------------------------------------

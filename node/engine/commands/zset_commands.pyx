@@ -8,7 +8,7 @@ from libc.stdlib cimport free, malloc
 
 from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
 from node.engine.memory.entry cimport Entry, entry_key
-from node.engine.commands.picks cimport picks_fit, picks_wanted, places_in_run
+from node.engine.commands.picks cimport draw_ranks, picks_fit, picks_wanted, places_in_run
 from node.engine.requests.registry cimport Registry
 from node.engine.commands.scan cimport SCANS_ZSET, Scan, scan_begin_members, scan_cursor, scan_members, scan_options, scan_reply, scan_wants
 from node.engine.memory.scores cimport DOUBLE_TEXT_BYTES, double_to_bytes, double_to_long_bytes
@@ -271,17 +271,18 @@ cdef int _reply_ranked(Session s, const Sorted *zset, int64_t rank, bint with_sc
 # Writes `count` distinct random members of the set's `total`.
 cdef int _reply_some(Session s, const Sorted *zset, int64_t total, int64_t count, bint with_scores) except -1:
     cdef Walk walk
-    cdef int64_t rank, left = total
-    cdef set picked
+    cdef int64_t index, left = total
+    cdef int64_t *ranks
     if zset.large != NULL and count < total // NEAR_RANKS:
-        picked = set()
-        while len(picked) < count:
-            checkpoint(LOOKUP_WORK)
-            rank = <int64_t> (s.keyspace.random() % <uint64_t> total)
-            if rank not in picked:
-                picked.add(rank)
-                _reply_ranked(s, zset, rank, with_scores)
+        ranks = draw_ranks(s, total, count)
+        try:
+            for index in range(count):
+                checkpoint(LOOKUP_WORK)
+                _reply_ranked(s, zset, ranks[index], with_scores)
+        finally:
+            free(ranks)
         return 0
+
     # Selection sampling: taking each member with the chance count / left makes all subsets equally likely.
     walk_begin(&walk, zset, 0, False)
     while count > 0 and walk_next(&walk):
@@ -295,19 +296,22 @@ cdef int _reply_some(Session s, const Sorted *zset, int64_t total, int64_t count
 
 # Writes `count` random members, which may repeat.
 cdef int _reply_repeating(Session s, const Sorted *zset, int64_t total, int64_t count, bint with_scores) except -1:
-    cdef const uint8_t **places = NULL
-    cdef Sorted rest = zset[0]
-    cdef int64_t rank, _left
-    if zset.large == NULL:  # a run would be walked for each rank
-        places = places_in_run(zset.run, total, True)
+    cdef const uint8_t **places
+    cdef int64_t _left
+    cdef Walk walk
+    if zset.large != NULL:
+        for _left in range(count):
+            _reply_ranked(s, zset, <int64_t> (s.keyspace.random() % <uint64_t> total), with_scores)
+        return 0
 
+    # A run would be passed for each rank, so one walk jumps from pair to pair.
+    walk_begin(&walk, zset, 0, False)
+    places = places_in_run(zset.run, total, 2)
     try:
         for _left in range(count):
-            rank = <int64_t> (s.keyspace.random() % <uint64_t> total)
-            if places != NULL:
-                rest.run = span_of(places[rank], zset.run.at + zset.run.len_bytes - places[rank])
-                rank = 0
-            _reply_ranked(s, &rest, rank, with_scores)
+            walk.at = places[s.keyspace.random() % <uint64_t> total]
+            walk_next(&walk)
+            reply_with_score(s, walk.member, walk.score, with_scores)
     finally:
         free(places)
     return 0

@@ -38,6 +38,7 @@ from node.engine.memory.entry cimport (
     entry_type,
     is_module_type,
 )
+from node.engine.memory.run cimport count_run_work
 from node.engine.structures.intset cimport Intset, intset_at
 from node.engine.data.sets cimport set_intset
 from node.engine.memory.lzf cimport LZF_PACK_MAX, lzf_pack
@@ -243,6 +244,8 @@ cdef int _write_intset(Buf *out, const Intset *intset) except -1:
     write_length(out, 8 + <uint64_t> width * count)
     buf_append(out, &width, 4)
     buf_append(out, &count, 4)
+
+    count_run_work(width * intset.count)
 
     # Each number is copied whole, and the next one overwrites what is too much.
     buf_reserve(out, width * intset.count + sizeof(int64_t))

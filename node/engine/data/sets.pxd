@@ -36,8 +36,8 @@ cdef Entry *set_add(
 ) except NULL
 # Removes a member, and sets `removed` if it existed. Returns NULL if it was the last member, and the key was deleted.
 cdef Entry *set_remove(Keyspace keyspace, int database, Key *key, Entry *entry, Span member, bint *removed) except? NULL
-# Replaces the run of a small set by another in the same encoding, which must not be empty or point into the entry.
-cdef Entry *set_rewrite(Keyspace keyspace, int database, Key *key, Entry *entry, Span run) except NULL
+# Removes some members of a small set, but not all, by their distinct offsets in its run. Sorts the offsets. Changes nothing if it fails.
+cdef Entry *set_remove_at(Keyspace keyspace, int database, Key *key, Entry *entry, int64_t *offsets, Py_ssize_t count) except NULL
 # Converts the set to its large form.
 cdef Entry *set_make_large(Keyspace keyspace, int database, Key *key, Entry *entry) except NULL
 

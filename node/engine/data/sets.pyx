@@ -8,7 +8,7 @@ The names and the conversion thresholds are Redis's: set-max-intset-entries for 
 other sets, and a table above those.
 """
 
-from libc.string cimport memcpy
+from libc.string cimport memcpy, memmove
 
 from node.engine.memory.alloc cimport heap_give
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
@@ -48,6 +48,7 @@ from node.engine.structures.members cimport (
 from node.engine.memory.run cimport (
     RUN_INTEGER,
     Item,
+    count_run_work,
     item_bytes,
     item_of,
     item_of_int64,
@@ -64,6 +65,11 @@ from node.engine.data.splice cimport splice_run
 
 cdef enum:
     NUMBERS_AT_HAND = 32  # SADD of so many integers needs no allocation
+
+# The offsets of the members between two that are removed.
+cdef struct Stretch:
+    Py_ssize_t begin
+    Py_ssize_t end
 
 
 # --- reading ----------------------------------------------------------------------------------------------
@@ -211,7 +217,7 @@ cdef Entry *set_add(
     if fresh:
         entry = _create(keyspace, database, key, members[0], count)
     elif entry_encoding(entry) != ENCODING_OBJECT and count > (
-        keyspace.limits.set_sorted_members if entry.flags & ENTRY_SORTED else keyspace.limits.set_run_members
+        keyspace.limits.set_sorted_members if _is_intset(entry) else keyspace.limits.set_run_members
     ):
         entry = set_make_large(keyspace, database, key, entry)
     try:
@@ -326,20 +332,17 @@ cdef Entry *_make_listpack(Keyspace keyspace, int database, Key *key, Entry *ent
     cdef Item item
     try:
         for rank in range(intset.count):
+            checkpoint_quietly(ITEM_WORK)
             item = item_of_int64(intset_at(&intset, rank))
             run_append(&run, &item)
         run_append(&run, text)
-        entry = set_rewrite(keyspace, database, key, entry, span_of(run.data, run.used_bytes))
+
+        entry = splice_run(keyspace, database, key, entry, 0, entry_run(entry).len_bytes, run.used_bytes)
+        memcpy(entry_mutable_bytes(entry), run.data, <size_t> run.used_bytes)
     finally:
         buf_free(&run)
 
     entry.flags &= <uint8_t> ~ENTRY_SORTED
-    return entry
-
-
-cdef Entry *set_rewrite(Keyspace keyspace, int database, Key *key, Entry *entry, Span run) except NULL:
-    entry = splice_run(keyspace, database, key, entry, 0, entry_run(entry).len_bytes, run.len_bytes)
-    memcpy(entry_mutable_bytes(entry), run.at, <size_t> run.len_bytes)
     return entry
 
 
@@ -368,6 +371,53 @@ cdef Entry *set_remove(Keyspace keyspace, int database, Key *key, Entry *entry, 
             return splice_run(keyspace, database, key, entry, at - run.at, len_bytes, 0)
     keyspace.remove(database, key)
     return NULL
+
+
+# Shortening the run can fail, so it comes first. The bytes that it cuts off are saved until the gaps are closed.
+cdef Entry *set_remove_at(Keyspace keyspace, int database, Key *key, Entry *entry, int64_t *offsets, Py_ssize_t count) except NULL:
+    cdef Span run = entry_run(entry)
+    cdef Buf stretches = Buf(NULL, 0, 0)
+    cdef Buf tail = Buf(NULL, 0, 0)
+    cdef Py_ssize_t index, kept_bytes
+    cdef Stretch stretch
+    sort_numbers(offsets, count)
+
+    try:
+        kept_bytes = offsets[0]
+        for index in range(count):
+            checkpoint_quietly(ITEM_WORK)
+            stretch.begin = run_skip(run.at + offsets[index]) - run.at
+            stretch.end = offsets[index + 1] if index + 1 < count else run.len_bytes
+            buf_append(&stretches, &stretch, sizeof(Stretch))
+            kept_bytes += stretch.end - stretch.begin
+
+        buf_append(&tail, run.at + kept_bytes, run.len_bytes - kept_bytes)
+        entry = splice_run(keyspace, database, key, entry, kept_bytes, tail.used_bytes, 0)
+        _close_gaps(entry, tail.data, offsets[0], <const Stretch *> stretches.data, count)
+    finally:
+        buf_free(&tail)
+        buf_free(&stretches)
+    return entry
+
+
+# Lines the stretches up from `offset` on. What lies beyond the end of the run comes from `tail`.
+cdef void _close_gaps(Entry *entry, const uint8_t *tail, Py_ssize_t offset, const Stretch *stretches, Py_ssize_t count) noexcept:
+    cdef uint8_t *run = entry_mutable_bytes(entry)
+    cdef Py_ssize_t len_bytes = entry_run(entry).len_bytes
+    cdef Py_ssize_t index, begin, end, inside_bytes
+    count_run_work(len_bytes - offset)
+
+    for index in range(count):
+        begin, end = stretches[index].begin, stretches[index].end
+        if begin < len_bytes:
+            inside_bytes = min(end, len_bytes) - begin
+            memmove(run + offset, run + begin, <size_t> inside_bytes)
+            offset += inside_bytes
+            begin += inside_bytes
+
+        if begin < end:
+            memcpy(run + offset, tail + (begin - len_bytes), <size_t> (end - begin))
+            offset += end - begin
 
 
 # --- building a result ----------------------------------------------------------------------------------------

@@ -86,6 +86,7 @@ cdef int intset_write(Buf *run, const int64_t *numbers, Py_ssize_t count) except
     cdef Py_ssize_t rank, size = _element_bytes(numbers, count)
     cdef uint8_t *at
     buf_reserve(run, count * size)
+    count_run_work(count * size)
 
     at = run.data
     for rank in range(count):
@@ -111,6 +112,7 @@ cdef Span _no_text(const void *_item) noexcept nogil:
 cdef Py_ssize_t sort_numbers(int64_t *numbers, Py_ssize_t count) except -1:
     cdef Sortable *items
     cdef Py_ssize_t index, distinct = 0
+    count_run_work(count * sizeof(int64_t))
     if _ascend(numbers, count):
         return count
 

@@ -592,6 +592,8 @@ cdef void _run_between_texts(
     cdef bint above = False, below = False, first_below = False
     cdef Span text
     cdef Item item
+    count_run_work(zset.run.len_bytes)
+
     first[0] = -1
     while at != end:
         at = run_skip(run_next(at, end, &item))

@@ -2,6 +2,7 @@
 
 import random
 import shlex
+from collections import Counter
 from itertools import pairwise
 
 import pytest
@@ -172,6 +173,26 @@ def test_what_is_popped_was_a_member_and_is_gone(ours: Ours, kind: str) -> None:
         left -= set(popped)
         assert ours.value(b"SCARD", b"s") == len(left)
     assert ours.value(b"EXISTS", b"s") == 0
+
+
+@pytest.mark.parametrize("letter", [b"", b"m"], ids=["intset", "listpack"])
+def test_popping_any_count_keeps_the_order_of_the_rest(ours: Ours, letter: bytes) -> None:
+    members = [letter * (number % 7 + 1) + b"%d" % number**3 for number in range(60)]
+    for count in range(1, len(members)):
+        ours.pipeline([[b"DEL", b"s"], [b"SADD", b"s", *members]])
+        popped = ours.value(b"SPOP", b"s", b"%d" % count)
+        assert isinstance(popped, list)
+        assert len(set(popped)) == count
+        assert ours.value(b"SMEMBERS", b"s") == [member for member in members if member not in popped]
+    assert audit(ours.engine.keyspace) == []
+
+
+def test_every_order_of_picks_is_about_equally_likely(ours: Ours) -> None:
+    """Each of 24 orders is expected 500 times, and seven standard deviations are allowed."""
+    ours.call(b"SADD", b"s", *_numbers(0, 4))
+    counts = Counter(ours.call(b"SRANDMEMBER", b"s", b"3") for _ in range(12_000))
+    assert len(counts) == 24
+    assert all(abs(count - 500) < 7 * 500**0.5 for count in counts.values()), counts
 
 
 @pytest.mark.parametrize("size", [5, 100, 5000])

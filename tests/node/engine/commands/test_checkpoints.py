@@ -49,6 +49,53 @@ def test_the_difference_of_many_sets_takes_linear_work():
     assert len(halts(ours, line, 1)) < 5 * COUNT
 
 
+@pytest.mark.parametrize("prefix", [b"", b"m"], ids=["intset", "listpack"])
+def test_the_difference_from_a_small_set_takes_linear_work_and_keeps_its_order(prefix):
+    members = [prefix + member for member in MEMBERS[:128]]
+    ours = Clocked()
+    ours.call(b"SADD", b"a", *members)
+    ours.pipeline([[b"SADD", member, member] for member in members[::2]])
+
+    line = "SDIFF a " + b" ".join(members[::2]).decode()
+    assert answers(ours, line)[0] == members[1::2]
+    assert len(halts(ours, line, 1)) < 10 * len(members)
+
+
+@pytest.fixture
+def long_runs():
+    """An intset, and a set, a hash and a sorted set whose runs have about 100,000 bytes."""
+    ours = Clocked()
+    for name in ("set-max-intset", "set-max-listpack", "hash-max-listpack", "zset-max-listpack"):
+        ours.engine.keyspace.set_collection_limit(f"{name}-entries", 100_000)
+
+    names = [member.rjust(49, b"m") for member in MEMBERS[:2000]]
+    ours.call(b"SADD", b"i", *(b"%d" % (2**20 + number) for number in range(25_000)))
+    ours.call(b"SADD", b"s", *names)
+    ours.call(b"HSET", b"h", *(word for name in names for word in (name, b"0")))
+    ours.call(b"ZADD", b"z", *(word for name in names for word in (b"0", name)))
+    return ours
+
+
+@pytest.mark.parametrize(
+    ("line", "pass_count"),
+    [
+        ("ZLEXCOUNT z - [a", 1),
+        ("SRANDMEMBER s 2", 2),
+        ("SPOP s 5", 2),
+        ("HRANDFIELD h 2", 2),
+        ("ZRANDMEMBER z -2", 2),
+    ],
+)
+def test_every_pass_over_a_run_counts(long_runs, line, pass_count):
+    transaction = "|".join(["MULTI", *[line] * 20, "EXEC"])
+    assert len(halts(long_runs, transaction, pass_count * 90_000)) >= 19
+
+
+def test_closing_the_gaps_in_an_intset_counts(long_runs):
+    transaction = "|".join(["MULTI", *["SPOP i 50"] * 20, "EXEC"])
+    assert len(halts(long_runs, transaction, 50_000)) >= 19
+
+
 @pytest.mark.parametrize(
     "line", ["SUNION a a", "SDIFF a" + " none" * 20, "ZUNION 1 a", "ZINTER 1 a", "ZDIFF 1 a"]
 )

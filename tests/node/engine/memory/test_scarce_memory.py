@@ -387,17 +387,34 @@ assert b'"GET" "next"' in monitor.take_output()
 """
 )
 
-# SPOP writes its SREM, and then finds no block for the shorter run.
+# SPOP finds no block for the shorter run.
 POPPING: Final = (
     SESSION
     + """
 engine.effects.activate()
 asked(b"SADD s " + b" ".join(b"%d:%b" % (number, b"v" * 60) for number in range(11)))
+before = asked(b"SMEMBERS s")
 use_up()
 reached = engine.effects.offset
-assert asked(b"SPOP s")[0].startswith(b"-OOM")
-assert asked(b"SCARD s") == [b":11\\r\\n"]
-assert not engine.effects.read(reached, 1000), "replicas remove a member"
+for line in (b"SPOP s", b"SPOP s 2", b"SPOP s 5"):
+    assert asked(line)[0].startswith(b"-OOM"), line
+    assert asked(b"SMEMBERS s") == before, line
+    assert not engine.effects.read(reached, 1000), "replicas remove a member"
+    assert engine.effects.can_continue_from(reached), "replicas need a full copy"
+"""
+)
+
+# There is no room for a copy of the intset, or for a word per member.
+DRAWING: Final = (
+    SESSION
+    + """
+engine.keyspace.set_collection_limit("set-max-intset-entries", 1_000_000)
+for first in range(0, 1_000_000, 1000):
+    asked(b"SADD s " + b" ".join(b"%d" % number for number in range(first, first + 1000)))
+leave(1 << 20)
+for line in (b"SRANDMEMBER s 100", b"SPOP s 100"):
+    assert asked(line)[0].startswith(b"*100\\r\\n"), line
+assert asked(b"SCARD s") == [b":999900\\r\\n"]
 """
 )
 
@@ -471,6 +488,11 @@ def test_no_new_value_stays_without_its_tags() -> None:
 @pytest.mark.extended
 def test_replicas_do_not_apply_the_effect_of_a_change_that_found_no_memory() -> None:
     _run(POPPING)
+
+
+@pytest.mark.extended
+def test_a_few_members_of_a_long_intset_need_little_memory() -> None:
+    _run(DRAWING)
 
 
 @pytest.mark.slow
