@@ -92,8 +92,9 @@ async def _answer_of(
     address = member_address(member)
     dial = partial(Connection.open, address, timeout_ms)
 
-    async def exchange(connection: Connection, _is_new: bool) -> Answer:
-        return await _poll(connection, words, revision, timeout_ms)
+    async def exchange(connection: Connection, is_new: bool) -> Answer:
+        # A kept connection may have been dropped without notice, so it leaves half the time for a new one.
+        return await _poll(connection, words, revision, timeout_ms if is_new else timeout_ms / 2)
 
     try:
         if kept is None or member.kind == "router":  # a router would count the connection among its clients

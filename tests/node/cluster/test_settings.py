@@ -160,6 +160,22 @@ async def test_a_member_that_does_not_confirm_is_named(pair, monkeypatch, error,
     )
 
 
+async def test_an_objection_is_heard_though_the_kept_connection_was_dropped_silently(pair, monkeypatch):
+    settings, config = pair.nodes[0].settings, pair.nodes[1].config
+    await settings.set([("hz", "15")])
+    config.require(["hz"], lambda: config.integer("hz") == 15 or int("not here"), now=False)
+
+    async def lose(_data):
+        await trio.lowlevel.checkpoint()
+
+    [[kept]] = settings._connections.pool._idle.values()
+    monkeypatch.setattr(kept._stream, "send_all", lose)
+    monkeypatch.setattr(module, "CONFIRM_MS", 3_000)
+    with pytest.raises(SetError, match=f"{pair.addresses[1]} refuses it: .*not here"):
+        await settings.set([("hz", "20")])
+    assert values(pair, "hz") == ["15", "15"]
+
+
 async def test_a_member_that_lags_is_waited_for_until_the_limit(pair, monkeypatch):
     monkeypatch.setattr(module, "CONFIRM_MS", 100)
     monkeypatch.setattr(pair.nodes[1].settings, "apply", lambda: None)
