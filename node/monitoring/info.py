@@ -86,11 +86,6 @@ class Choice(NamedTuple):
     rows: tuple[_Row, ...] | None
 
 
-def ratio(part: int, whole: int) -> float:
-    """part / whole, or 0 if whole is 0."""
-    return part / whole if whole else 0.0
-
-
 def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
     """The text of INFO. See `section_names` for `wanted`."""
     choice = choose([as_bytes(each) for each in wanted])

@@ -98,9 +98,8 @@ class DumpWriter:
     def newer_files(self, record: DumpRecord) -> dict[str, int]:
         """The primaries that have saved since the dump: the Unix time of that, by their directory's name."""
         names = [_directory_name(each) for each in primary_addresses(self._router)]
-        if not all(
-            os.path.isdir(f"{self.directory}/{name}") for name in names
-        ):  # with --host, no port names one
+        are_named_by_port = all(os.path.isdir(f"{self.directory}/{name}") for name in names)
+        if not are_named_by_port:  # as with --host
             names = [each.parts[-2] for each in snapshot_paths(self.directory, record.name)]
 
         known_ns = {each.mtime_ns for each in record.node_files.values()}  # a link has its file's time

@@ -32,7 +32,7 @@ def gatherers(scripts: Scripts, batches: Batches, dump: DumpCommands | None) -> 
     """By the name of each command that has one. `dump`: None unless the router answers for a drop-in's."""
     table = {name: found for name, spec in commands_by_name().items() if (found := _by_row(spec))}
     table |= {
-        "config|get": partial(gather_config, bytes if dump is None else dump.with_path),
+        "config|get": partial(gather_config, None if dump is None else dump.with_path),
         "exec": batches.send,
         "pfcount": slot_commands.gather_sketches,
         "scan": slot_commands.gather_scan,

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout
     from router.proxy.slot_owners import SlotOwners
 
-type Lines = dict[str, bytes]  # of each section, by its name
+type SectionTexts = dict[str, bytes]  # the lines of each section, by its name
 type Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a request to the primary of a slot
 
 WAIT_S: Final = 0.2
@@ -87,7 +87,9 @@ class PrimaryReports:
 
     def __init__(self, start: Callable[..., None]) -> None:
         self._start = start
-        self._by_run: dict[bytes, Lines] = {}  # by run_id, the newest last; former primaries stay for a while
+        self._by_run: dict[
+            bytes, SectionTexts
+        ] = {}  # by run_id, the newest last; former primaries stay for a while
         self._run_at: dict[Address, bytes] = {}  # the run_id of each present primary that has answered
         self._whole_at_s: dict[Address, float] = {}  # when each last sent a WHOLE_REPORT
         self._owners: tuple[Address, ...] = ()
@@ -190,7 +192,7 @@ class PrimaryReports:
         """CONFIG RESETSTAT has succeeded on all primaries."""
         self._forget_counters(self._by_run.values())
 
-    def _forget_counters(self, reports: Iterable[Lines]) -> None:
+    def _forget_counters(self, reports: Iterable[SectionTexts]) -> None:
         """Drops the counters of these reports, and the former primaries. The next request asks for all."""
         for report in reports:
             for name in WITH_COUNTERS - {"memory"}:  # its sizes are still true
@@ -203,7 +205,7 @@ class PrimaryReports:
 
     def apply_rules(
         self,
-        sections: Lines,
+        sections: SectionTexts,
         *,
         clients: Callable[[], Iterable[tuple[str, int]]],
         further: dict[str, dict[str, object]],
@@ -248,7 +250,9 @@ class PrimaryReports:
             )
         if "hitratio" in sections:
             yield
-            missing: list[Lines] = [{}] * (len(self._owners) - len(self._run_at))  # they count as without it
+            missing: list[SectionTexts] = [{}] * (
+                len(self._owners) - len(self._run_at)
+            )  # they count as without it
             sections["hitratio"] = finished(combine(_fields(present + missing, "hitratio")).items())
         if "keyspace" in sections:
             yield
@@ -260,8 +264,8 @@ class PrimaryReports:
         self,
         name: str,
         own: bytes,
-        present: list[Lines],
-        former: list[Lines],
+        present: list[SectionTexts],
+        former: list[SectionTexts],
         known: dict[str, object],
         further: dict[str, object],
     ) -> bytes:
@@ -277,15 +281,15 @@ class PrimaryReports:
         return join.lines(own, known, further)
 
 
-def _lines(reports: Iterable[Lines], section: str) -> list[bytes]:
+def _lines(reports: Iterable[SectionTexts], section: str) -> list[bytes]:
     return [report.get(section, b"") for report in reports]
 
 
-def _fields(reports: Iterable[Lines], section: str) -> list[dict[str, str]]:
+def _fields(reports: Iterable[SectionTexts], section: str) -> list[dict[str, str]]:
     return list(map(parse_fields, _lines(reports, section)))
 
 
-def _was_reset(before: Lines, now: Lines) -> bool:
+def _was_reset(before: SectionTexts, now: SectionTexts) -> bool:
     """Whether CONFIG RESETSTAT has run between two reports. On two connections, they may swap their order."""
     if not (before.get("stats") and now.get("stats")):
         return False

@@ -12,7 +12,6 @@ derived      is computed from the members' figures by info.py, info_join.pyx, na
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final, Literal
 
@@ -119,8 +118,3 @@ def rule_of(name: str) -> Rule | None:
 def is_added_over_routers(name: str) -> bool:
     """Whether OVER_ROUTERS names this field."""
     return any(_fits(name, each) for each in OVER_ROUTERS.split())
-
-
-def fields_with(rule: Rule) -> Iterator[str]:
-    """The fields of INFO that this rule names, without its patterns."""
-    return (name for name in INFO[rule].split() if not {"*", "#"} & set(name))

@@ -309,7 +309,8 @@ class Monitoring:
 
         # A crowd shares the rounds of `refresh`, which also finds out whether a silent primary is back.
         routes = links.routes
-        is_crowd = self._waiting_count or (len(self._info_patience) and client.id != self._last_gatherer_id)
+        follows_another = len(self._info_patience) > 0 and client.id != self._last_gatherer_id
+        is_crowd = self._waiting_count > 0 or follows_another
         if is_crowd or self._reports.silent or not _may_gather(routes, self._info_patience):
             return False
 

@@ -49,7 +49,7 @@ def _stand_alone_values(config: Config) -> dict[str, str]:
     return values | {"cluster-enabled": "no"}
 
 
-def gather_config(with_dump: Callable[[bytes], bytes], client: Client, _words: list[bytes]) -> bool:
+def gather_config(with_dump: Callable[[bytes], bytes] | None, client: Client, _words: list[bytes]) -> bool:
     """The gatherer for CONFIG GET. `with_dump` gives a reply the path of a drop-in's dump."""
 
     def join(replies: list[bytes]) -> bytes | None:
@@ -57,7 +57,7 @@ def gather_config(with_dump: Callable[[bytes], bytes], client: Client, _words: l
         if hides_cluster(client):
             reply = stand_alone_config(reply, process_of(client).config)
         try:
-            return with_dump(reply)
+            return reply if with_dump is None else with_dump(reply)
         except CommandError:  # the second attempt replies with it
             return None
 

@@ -22,7 +22,7 @@ from router.siblings.links import Silent
 if TYPE_CHECKING:
     from node.context import ProcessContext
     from node.engine.requests.session import Session
-    from router.proxy.info import Lines
+    from router.proxy.info import SectionTexts
     from router.siblings.links import SiblingLinks
 
 type Report = Mapping[str, str]
@@ -94,7 +94,7 @@ class SiblingFigures:
             (name, count + sum(int(each.get(name, 0)) for each in reports)) for name, count in own.items()
         ]
 
-    def add_to(self, lines: Lines) -> None:
+    def add_to(self, lines: SectionTexts) -> None:
         """Adds the siblings' counters to this router's."""
         sections = {name: split_lines(lines[name]) for name in lines.keys() & SECTIONS}
         self._add_to_fields(sections)

@@ -17,7 +17,7 @@ from client.topology import parse_fields
 from router.commands import has_keys
 from router.proxy import command_routing
 from router.proxy.dedicated_connections import waits
-from router.proxy.info_rules import CLIENT_LIST, INFO, ONE_SERVER, fields_with, rule_of
+from router.proxy.info_rules import CLIENT_LIST, INFO, ONE_SERVER, Rule, rule_of
 from router.proxy.retries import REFUSALS
 from tests.cluster.local import running_cluster
 from tests.support.oracle import NodeServer, Ours, Wire
@@ -641,6 +641,11 @@ def test_monitoring_reads_the_truth(cluster, say, connect):
 
 
 JOINS_OF_INFO = {"sum": sum, "counter": sum, "smallest": min, "largest": max, "worst": max}
+
+
+def fields_with(rule: Rule) -> list[str]:
+    """The fields of INFO that this rule names, without its patterns."""
+    return [name for name in INFO[rule].split() if not {"*", "#"} & set(name)]
 
 
 def test_each_field_of_info_follows_its_rule(cluster, say, connect):

@@ -12,6 +12,8 @@ from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 from node.engine.proxy.frames cimport span_of_bytes
 from node.engine.requests.info_lines cimport Lines
 
+from node.engine.requests.info_lines import ratio
+
 cdef extern from "<string.h>" nogil:
     void *memmem(const void *text, size_t text_bytes, const void *wanted, size_t wanted_bytes)
 
@@ -255,10 +257,6 @@ cdef int _write_text(Lines lines, Field field) except -1:
     return lines.put(span_of(<const char *> b"\r\n", 2))
 
 
-cdef inline double _ratio(int64_t part, int64_t whole) noexcept:
-    return <double> part / <double> whole if whole else 0
-
-
 @cython.final
 cdef class MemoryJoin(SectionJoin):
     """The section `memory`, whose sizes for people and whose ratios follow from the sums."""
@@ -286,15 +284,15 @@ cdef class MemoryJoin(SectionJoin):
             return True
 
         if name == "used_memory_peak_perc":
-            lines.percent(name, _ratio(self.total("used_memory"), self.total("used_memory_peak")))
+            lines.percent(name, ratio(self.total("used_memory"), self.total("used_memory_peak")))
         elif name == "used_memory_dataset_perc":
-            lines.percent(name, _ratio(self.total("used_memory"), self._known_bytes() - self.total("used_memory_startup")))
+            lines.percent(name, ratio(self.total("used_memory"), self._known_bytes() - self.total("used_memory_startup")))
         elif name == "allocator_frag_ratio":
-            lines.decimal(name, _ratio(self.total("allocator_active"), self.total("used_memory")) or 1)
+            lines.decimal(name, ratio(self.total("allocator_active"), self.total("used_memory")) or 1)
         elif name == "rss_overhead_ratio":
-            lines.decimal(name, _ratio(self.total("used_memory_rss"), self.total("allocator_active")) or 1)
+            lines.decimal(name, ratio(self.total("used_memory_rss"), self.total("allocator_active")) or 1)
         elif name == "mem_fragmentation_ratio":
-            lines.decimal(name, _ratio(self.total("used_memory_rss"), self._known_bytes()))
+            lines.decimal(name, ratio(self.total("used_memory_rss"), self._known_bytes()))
         else:
             return False
         return True

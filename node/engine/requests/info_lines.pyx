@@ -281,3 +281,8 @@ def histogram_us(Command command not None, double ticks_per_us):
         seen += calls
         within[bound_ns // 1000] = seen
     return within
+
+
+def ratio(double part, double whole):
+    """part / whole, or 0 if whole is 0."""
+    return part / whole if whole else 0.0

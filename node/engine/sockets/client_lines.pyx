@@ -122,7 +122,10 @@ def client_line(Session session not None, int64_t now_ms, Session asker=None):
     line.count(" io-thread=0 tot-net-in=", session.input_bytes)
     line.count(" tot-net-out=", session.output_bytes)
     line.count(" tot-cmds=", session.command_count - (session is asker or session.blocked))
-    line.word(relay_field(session), " capa=r\n" if capa_of(session) else "\n")  # some clients refuse fields that they do not know
+
+    # Some clients refuse fields that they do not know, so these two appear only where they apply.
+    line.word("", relay_field(session))
+    line.word("", " capa=r\n" if capa_of(session) else "\n")
     return line.text()
 
 

@@ -13,18 +13,6 @@ class MemoryAccount:
     backlog: int
     replicas: int
     clients: int
-    def __init__(
-        self,
-        *,
-        used: int,
-        held: int,
-        resident: int,
-        peak: int,
-        startup: int,
-        backlog: int,
-        replicas: int,
-        clients: int,
-    ) -> None: ...
     @property
     def overhead(self) -> int: ...
     @property

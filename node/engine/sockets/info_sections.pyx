@@ -20,15 +20,12 @@ import sys
 
 from node.engine.data.accounts import HeapAccounts
 from node.engine.data.survey import lazyfreed_objects, pending_objects, spared_bytes, stale_share
+from node.engine.requests.info_lines import ratio
 from node.engine.requests.pubsub import BY_WORD
 from node.engine.requests.queries import QUERIES
 
 cdef extern from "<sys/resource.h>":
     enum: RUSAGE_THREAD
-
-
-cdef inline double _ratio(int64_t part, int64_t whole) noexcept:
-    return <double> part / <double> whole if whole else 0
 
 
 def server_lines(node, tuple settled not None, str config_file not None):
@@ -97,10 +94,6 @@ cdef class MemoryAccount:
 
     cdef readonly int64_t used, held, resident, peak, startup, backlog, replicas, clients
 
-    def __init__(self, *, used, held, resident, peak, startup, backlog, replicas, clients):
-        self.used, self.held, self.resident, self.peak = used, held, resident, peak
-        self.startup, self.backlog, self.replicas, self.clients = startup, backlog, replicas, clients
-
     @property
     def overhead(self):
         """The memory that the process needs besides keys and values."""
@@ -109,7 +102,7 @@ cdef class MemoryAccount:
     @property
     def fragmentation(self):
         """Resident memory divided by memory with a known use. As in Redis, that includes `startup`."""
-        return _ratio(self.resident, self.used + self.overhead)
+        return ratio(self.resident, self.used + self.overhead)
 
     @property
     def lost(self):
@@ -184,11 +177,11 @@ def memory_lines(node, int64_t resident_bytes, budget_fields):
     lines.size("used_memory_vm_total", lua_bytes)
     lines.size("used_memory_scripts", scripts.cache.text_bytes + scripts.library_bytes)
     lines.number("used_memory_peak_time", meter.peak_s)
-    lines.percent("used_memory_peak_perc", _ratio(used, memory.peak))
+    lines.percent("used_memory_peak_perc", ratio(used, memory.peak))
     lines.number("used_memory_overhead", overhead)
     lines.number("used_memory_startup", memory.startup)
     lines.number("used_memory_dataset", used)
-    lines.percent("used_memory_dataset_perc", _ratio(used, used + overhead - memory.startup))
+    lines.percent("used_memory_dataset_perc", ratio(used, used + overhead - memory.startup))
     lines.number("used_memory_vm_eval", lua_bytes)  # functions share the interpreter
     lines.number("used_memory_vm_functions", 0)
     lines.number("used_memory_scripts_eval", scripts.cache.text_bytes)
@@ -200,11 +193,11 @@ def memory_lines(node, int64_t resident_bytes, budget_fields):
     lines.number("allocator_allocated", used)
     lines.number("allocator_active", held)
     lines.number("allocator_resident", held)
-    lines.decimal("allocator_frag_ratio", _ratio(held, used) or 1)
+    lines.decimal("allocator_frag_ratio", ratio(held, used) or 1)
     lines.number("allocator_frag_bytes", max(0, held - used))
     lines.field("allocator_rss_ratio", "1.00")
     lines.number("allocator_rss_bytes", 0)
-    lines.decimal("rss_overhead_ratio", _ratio(resident, held) or 1)
+    lines.decimal("rss_overhead_ratio", ratio(resident, held) or 1)
     lines.number("rss_overhead_bytes", resident - held)
     lines.decimal("mem_fragmentation_ratio", memory.fragmentation)
     lines.number("mem_fragmentation_bytes", memory.lost)

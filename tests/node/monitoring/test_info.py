@@ -8,7 +8,7 @@ from client.topology import parse_fields
 from node.config.cluster_parameters import compared_values
 from node.engine.requests.info_lines import decimal, human
 from node.engine.requests.reply import Verbatim
-from node.engine.sockets.info_sections import MemoryAccount
+from node.engine.sockets.info_sections import memory_account
 from node.monitoring.info import render
 from node.recorders.meter import Meter, Rates
 from node.version import REDIS_VERSION
@@ -154,14 +154,13 @@ def _is_number(text: str) -> bool:
     return re.fullmatch(r"-?[0-9]+(\.[0-9]+)?", text) is not None
 
 
-def test_memory_with_a_known_use_is_no_fragmentation() -> None:
-    record = MemoryAccount(
-        used=47_000_000, held=48_000_000, resident=90_000_000, peak=47_000_000,
-        startup=40_000_000, backlog=1_000_000, replicas=0, clients=500_000,
-    )  # fmt: skip
-    assert record.overhead == 41_500_000
-    assert record.fragmentation == pytest.approx(1.017, abs=0.001)
-    assert record.lost == 1_500_000
+def test_memory_with_a_known_use_is_no_fragmentation(ours: Ours) -> None:
+    ours.call(b"SET", b"k", b"v" * 1_000_000)
+    ours.meter.startup_bytes = 40_000_000
+    record = memory_account(ours, 42_000_000)
+    assert record.overhead == 40_000_000 + record.backlog + record.replicas + record.clients
+    assert record.fragmentation == pytest.approx(42 / 41, abs=0.001)
+    assert record.lost == 42_000_000 - record.used - record.overhead
 
 
 def test_time_above_the_limit_is_told_while_it_lasts_and_after(ours: Ours) -> None:
