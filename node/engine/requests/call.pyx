@@ -478,7 +478,7 @@ cdef class Call(HeldReplies):
             return 0 if self.apply_stream else self.reply_error_bytes(error.reply)
         engine.counters.unexpected_errors += 1
         if self.changes_mark != NOTHING_RUNS:
-            # SPOP writes its effect before the change, which can still fail.
+            # A command may have written its effect before the change that failed.
             if (self.changes_mark != self.keyspace.changes or self.effect_written) and not self.apply_stream:
                 self._broke_off(error)
             self.changes_mark = NOTHING_RUNS
