@@ -13,10 +13,10 @@ from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.help import help_row
 from node.context import ProcessContext, process_of
 from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.reports.info_sections import memory_account
 from node.engine.requests.info_lines import human, ratio
 from node.engine.requests.reply import OK, CommandError, Reply, Verbatim
 from node.engine.scripts.scripts import scripts_in
-from node.engine.sockets.info_sections import memory_account
 from node.memory.compression import trial_steps
 from node.monitoring.info import budget_fields
 from node.recorders.meter import resident_bytes

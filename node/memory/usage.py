@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.engine.sockets.info_sections import budget_accounts
+from node.engine.reports.info_sections import budget_accounts
 from node.memory.budget import Usage
 from node.snapshots.paced_snapshot import open_snapshots
 

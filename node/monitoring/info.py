@@ -2,7 +2,7 @@
 
 All values are true. For a mechanism that Grapevine lacks, such as forks, a field has the value of a Redis
 that never used it. A field that is not measured is left out. The sections of counters and sizes are
-compiled (node/engine/sockets/info_sections.pyx).
+compiled (node/engine/reports/info_sections.pyx).
 
 Reads /proc and resource usage, so it is a shell: nothing in the cores depends on it.
 """
@@ -21,6 +21,13 @@ from client.user_figures import user_fields
 from node.databases import database_fields, prefix_fields
 from node.engine.data.survey import average_ttl_ms, count_keys
 from node.engine.memory.checkpoints import is_write_halted, with_checkpoints
+from node.engine.reports.info_sections import (
+    clients_lines,
+    cpu_lines,
+    memory_lines,
+    server_lines,
+    stats_lines,
+)
 from node.engine.requests.info_lines import (
     Lines,
     commandstats_lines,
@@ -30,13 +37,6 @@ from node.engine.requests.info_lines import (
     split_lines,
 )
 from node.engine.requests.steps import Steps, at_once
-from node.engine.sockets.info_sections import (
-    clients_lines,
-    cpu_lines,
-    memory_lines,
-    server_lines,
-    stats_lines,
-)
 from node.engine.structures.module_types import MODULES
 from node.memory import compression
 from node.memory.budget import Usage

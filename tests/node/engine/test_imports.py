@@ -50,7 +50,7 @@ def test_each_module_can_be_imported_first() -> None:
 FOLDERS = (
     *("memory", "vectors", "structures", "data", "requests", "commands", "bloom", "json", "vector_sets"),
     *("search", "memcached", "files", "sockets", "tiering", "proxy", "scripts", "namespaces", "forecast"),
-    *("compression", "testing"),
+    *("compression", "reports", "testing"),
 )
 IMPORT = re.compile(r"^\s*from node\.engine(?:\.(\w+))?(?:\.\w+)? c?import", re.MULTILINE)
 

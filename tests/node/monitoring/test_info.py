@@ -6,9 +6,9 @@ import pytest
 
 from client.topology import parse_fields
 from node.config.cluster_parameters import compared_values
+from node.engine.reports.info_sections import memory_account
 from node.engine.requests.info_lines import decimal, human
 from node.engine.requests.reply import Verbatim
-from node.engine.sockets.info_sections import memory_account
 from node.monitoring.info import render
 from node.recorders.meter import Meter, Rates
 from node.version import REDIS_VERSION

@@ -1,0 +1,1 @@
+"""Reports on the engine as a whole."""
