@@ -83,7 +83,8 @@ from node.engine.requests.queued import commands_in
 
 cdef enum:
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
-    PIPELINED_COUNT_MAX = 1000  # a longer transaction waits for earlier requests, so a retry need not know its keys (repeats.py)
+    # A longer transaction waits for earlier requests, so a retry need not know its keys (router/proxy/repeats.py).
+    PIPELINED_COUNT_MAX = 1000
     LOOKAHEAD_BYTES = 1024  # of waiting requests, searched for a subscription
 
 cdef object SUBSCRIPTION = re.compile(rb"\*\d+\r\n\$(?:9\r\n|10\r\n[psPS])(?i:subscribe)\r\n")
