@@ -1,19 +1,20 @@
 from collections.abc import Callable, Iterator, Sequence
+from typing import final
 
-from node.command_table import CommandSpec
 from node.engine.proxy.pipeline import Pipeline
 
 DISCARDED: bytes
 
-type Parts = tuple[Sequence[tuple[int, bytes]], Callable[[Sequence[bytes]], bytes]]
+type _Parts = tuple[Sequence[tuple[int, bytes]], Callable[[Sequence[bytes]], bytes]]
 
+@final
 class Plan:
     """A batch, divided by slot. See batches.pyx."""
 
-    def __init__(
+    def __init__[Spec](
         self,
-        find_command: Callable[[list[bytes]], CommandSpec | None],
-        divide: Callable[[CommandSpec, list[bytes]], Parts],
+        find_command: Callable[[list[bytes]], Spec | None],
+        divide: Callable[[Spec, list[bytes]], _Parts],
     ) -> None: ...
     @property
     def written_keys(self) -> list[bytes]: ...

@@ -239,7 +239,8 @@ cdef class StreamFilter:
         rule = command.spec.proxy
         if rule == "split_sum":
             return self._split(words[0], words, count, 1)
-        if keys.first == 1 and count % 2 == 1 and (rule == "split_pairs" or span_is(words[0], "MSETNX")):  # MSETNX is only sent if it succeeded
+        # MSETNX is only sent if it succeeded.
+        if keys.first == 1 and count % 2 == 1 and (rule == "split_pairs" or span_is(words[0], "MSETNX")):
             return self._split(span_of(b"SET", 3), words, count, 2)
         return self._in_python(words, count)
 
