@@ -151,7 +151,10 @@ class Servers:
 
 @contextmanager
 def _on_one_core() -> Iterator[None]:
-    """Servers inherit it. A wake-up on another core costs several GETs, and chance decides who pays."""
+    """Pins this process to one core, and with it the servers that it starts.
+
+    A wake-up on another core costs as much as several GETs, and would fall on the servers at random.
+    """
     allowed = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {max(allowed)})
     try:
@@ -174,10 +177,13 @@ class _Turns:
         self._ask_aside(clearing(row.family))
 
         self._client = stack.enter_context(self._connect())
-        *_, reply = None, *self._client.ask(row.setup)
+        replies = self._client.ask(row.setup)
         if row.undo:
             stack.callback(self._ask_aside, row.undo)
-        placeholder, argument = encode_bulk(REPLY), encode_bulk(reply or b"")
+
+        last_reply = replies[-1] if replies else None
+        placeholder = encode_bulk(REPLY)
+        argument = encode_bulk(last_reply or b"")
         self._trips = [[each.replace(placeholder, argument) for each in trip] for trip in row.trips]
 
         self._run(self._refilled(1))  # the first call may import a module, or open a connection

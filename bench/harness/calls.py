@@ -8,9 +8,9 @@ import hashlib
 import json
 import shlex
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache
-from itertools import count, cycle
+from itertools import chain, count, cycle
 from typing import Final, NamedTuple
 
 from bench.harness.samples import plain_word, sample
@@ -51,35 +51,52 @@ def _document(size: Size) -> str:
 @cache
 def value_requests(group: str, size: Size, key: bytes) -> list[bytes]:
     """The requests that give a key a value for the commands of this group."""
-    places = [*enumerate(size.members)]
-    commands: list[list[str | int]]
+    return [encode_command(*words) for words in _value_commands(group, size, key)]
+
+
+def _value_commands(group: str, size: Size, key: bytes) -> Iterator[Sequence[bytes | str | int]]:
+    members = size.members
     match group:
-        case "hash":
-            commands = [["HSET", "", *(word for each in size.members for word in (each, "1"))]]
         case "list":
-            commands = [["RPUSH", "", *size.members]]
+            yield "RPUSH", key, *members
+
         case "set":
-            commands = [["SADD", "", *size.members]]
+            yield "SADD", key, *members
+
+        case "hash":
+            pairs = [(member, "1") for member in members]
+            yield "HSET", key, *chain(*pairs)
+
         case "sorted-set":
-            commands = [["ZADD", "", *(word for at, each in places for word in (str(at), each))]]
+            pairs = [(str(at), member) for at, member in enumerate(members)]
+            yield "ZADD", key, *chain(*pairs)
+
         case "geo":
-            commands = [["GEOADD", "", *(word for at, each in places for word in (f"1.{at}", "1", each))]]
+            places = [(f"1.{at}", "1", member) for at, member in enumerate(members)]
+            yield "GEOADD", key, *chain(*places)
+
         case "hyperloglog":
-            commands = [["PFADD", "", *size.members]]
-            commands += [["PFADD", "", *numbered("more#", 50 * (size.repeats - 1)).split()]]
+            yield "PFADD", key, *members
+            yield "PFADD", key, *numbered("more#", 50 * (size.repeats - 1)).split()
+
         case "json":
-            commands = [["JSON.SET", "", "$", _document(size)]]
+            yield "JSON.SET", key, "$", _document(size)
+
         case "bloom":
-            commands = [["BF.MADD", "", *size.members]]
+            yield "BF.MADD", key, *members
+
         case "vectorset":
-            commands = [["VADD", "", "VALUES", 2, 1, 2 + at, each] for at, each in places[: size.repeats]]
+            for at, member in enumerate(members[: size.repeats]):
+                yield "VADD", key, "VALUES", 2, 1, 2 + at, member
+
         case "stream":
-            commands = [["XADD", "", f"{at + 1}-1", "x", "1"] for at, _ in places]
-            commands += [["XGROUP", "CREATE", "", "x", "0"]]
-            commands += [["XREADGROUP", "GROUP", "x", "x", "COUNT", len(places) // 10, "STREAMS", "", ">"]]
+            for at in range(len(members)):
+                yield "XADD", key, f"{at + 1}-1", "x", "1"
+            yield "XGROUP", "CREATE", key, "x", "0"
+            yield "XREADGROUP", "GROUP", "x", "x", "COUNT", len(members) // 10, "STREAMS", key, ">"
+
         case _:
-            commands = [["SET", "", size.text]]
-    return [encode_command(*(word or key for word in words)) for words in commands]
+            yield "SET", key, size.text
 
 
 # The arguments, quoted as for a shell. KEY stands for a key with a value, NEW for one without, and MYID
