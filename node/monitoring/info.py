@@ -305,13 +305,11 @@ def _keyspace(node: ProcessContext) -> Fields:
         yield f"db{number}", f"keys={keys},expires={expires},avg_ttl={average_ms},subexpiry={hashes}"
 
 
-_TITLES: Final = {
-    title.lower(): title
-    for title in """
-        Server Clients Memory Tiering Compression Persistence Stats Replication CPU Modules Commandstats
-        Errorstats Latencystats Cluster Search Namespaces Users Hitratio Prefixes Databases Keyspace
-    """.split()  # noqa: SIM905
-}
+_ORDER: Final = """
+    Server Clients Memory Tiering Compression Persistence Stats Replication CPU Modules Commandstats
+    Errorstats Latencystats Cluster Search Namespaces Users Hitratio Prefixes Databases Keyspace
+"""
+_TITLES: Final = {title.lower(): title for title in _ORDER.split()}
 _SOURCES: Final[dict[str, _Source]] = {
     "server": _server,
     "clients": clients_lines,

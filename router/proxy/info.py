@@ -87,9 +87,8 @@ class PrimaryReports:
 
     def __init__(self, start: Callable[..., None]) -> None:
         self._start = start
-        self._by_run: dict[
-            bytes, SectionTexts
-        ] = {}  # by run_id, the newest last; former primaries stay for a while
+        # By run_id, the newest last. Former primaries stay for a while.
+        self._by_run: dict[bytes, SectionTexts] = {}
         self._run_at: dict[Address, bytes] = {}  # the run_id of each present primary that has answered
         self._whole_at_s: dict[Address, float] = {}  # when each last sent a WHOLE_REPORT
         self._owners: tuple[Address, ...] = ()
@@ -113,7 +112,7 @@ class PrimaryReports:
             self._run_at = {each: self._run_at[each] for each in routes.owners if each in self._run_at}
             self._whole_at_s = {each: at_s for each, at_s in self._whole_at_s.items() if each in self._run_at}
 
-        # A primary may fall silent at any time, so the sections that nobody asks for must stay recent too.
+        # A primary may fall silent at any time, so the sections that no client asks for must stay recent too.
         oldest_s = min((self._whole_at_s.get(each, -math.inf) for each in self._owners), default=-math.inf)
         if trio.current_time() - oldest_s >= WHOLE_REPORT_LASTS_S:
             return names | WHOLE_REPORT
@@ -250,9 +249,8 @@ class PrimaryReports:
             )
         if "hitratio" in sections:
             yield
-            missing: list[SectionTexts] = [{}] * (
-                len(self._owners) - len(self._run_at)
-            )  # they count as without it
+            missing_count = len(self._owners) - len(self._run_at)  # they count as without it
+            missing: list[SectionTexts] = [{}] * missing_count
             sections["hitratio"] = finished(combine(_fields(present + missing, "hitratio")).items())
         if "keyspace" in sections:
             yield

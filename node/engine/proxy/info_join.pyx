@@ -10,9 +10,7 @@ from libc.string cimport memchr, memcmp, strlen
 
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
 from node.engine.proxy.frames cimport span_of_bytes
-from node.engine.requests.info_lines cimport Lines
-
-from node.engine.requests.info_lines import ratio
+from node.engine.requests.info_lines cimport Lines, ratio
 
 cdef extern from "<string.h>" nogil:
     void *memmem(const void *text, size_t text_bytes, const void *wanted, size_t wanted_bytes)
@@ -215,7 +213,7 @@ cdef class SectionJoin:
 
         Args:
             known: values that replace any other.
-            further: likewise, but they are also shown if nobody has such a line.
+            further: likewise, but they are also shown if no report has such a line.
         """
         cdef Lines lines = Lines()
         cdef Span rest = span_of_bytes(own)

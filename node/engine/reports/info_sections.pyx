@@ -12,7 +12,7 @@ from posix.unistd cimport getpid
 from node.engine.data.keyspace cimport Keyspace
 from node.engine.memory.span cimport span_of
 from node.engine.requests.engine cimport Counters, Engine
-from node.engine.requests.info_lines cimport Lines
+from node.engine.requests.info_lines cimport Lines, ratio
 from node.engine.requests.registry cimport Command
 from node.engine.scripts.scripts cimport Scripts, scripts_of
 
@@ -20,7 +20,6 @@ import sys
 
 from node.engine.data.accounts import HeapAccounts
 from node.engine.data.survey import lazyfreed_objects, pending_objects, spared_bytes, stale_share
-from node.engine.requests.info_lines import ratio
 from node.engine.requests.pubsub import BY_WORD
 from node.engine.requests.queries import QUERIES
 

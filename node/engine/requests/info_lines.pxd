@@ -23,3 +23,4 @@ cdef class Lines:
     cdef int command(self, str name, int64_t calls, double spent_us, int64_t rejected, int64_t failed) except -1  # of `commandstats`
     cpdef add(self, object fields)
     cpdef add_section(self, str title, object fields, bint optional)
+cpdef double ratio(double part, double whole) noexcept

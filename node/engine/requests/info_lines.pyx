@@ -283,6 +283,6 @@ def histogram_us(Command command not None, double ticks_per_us):
     return within
 
 
-def ratio(double part, double whole):
+cpdef double ratio(double part, double whole) noexcept:
     """part / whole, or 0 if whole is 0."""
     return part / whole if whole else 0.0
