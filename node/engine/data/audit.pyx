@@ -186,11 +186,13 @@ cdef class _Audit:
         cdef int64_t idempotent = self.count_names(part.idempotent)
         cdef int64_t tagged = self.count_names(part.tag_metadata)
         cdef int64_t neighbours = self.count_names(part.neighbours)
-        self.count_names(part.hashes_with_expiry)
+        cdef int64_t lapsing = self.count_names(part.hashes_with_expiry)
 
         counts = self.part_counts
         if counts[part.whole, "idempotent"] < idempotent:
             self.report(f"{counts[part.whole, 'idempotent']} streams have idempotency data, and more are listed")
+        if counts[part.whole, "lapsing"] != lapsing:
+            self.report(f"{counts[part.whole, 'lapsing']} hashes have fields that expire, but {lapsing} are listed")
         if counts[part.whole, "tagged"] != tagged:
             self.report(f"{counts[part.whole, 'tagged']} entries are tagged, but the table of tag metadata has another count")
         if part.whole < 0:
@@ -328,6 +330,7 @@ cdef class _Audit:
             block_bytes += value.used_bytes
             if value.type == TYPE_HASH:
                 self.check_fields(key.name, <Members *> value)
+                self.part_counts[part.whole, "lapsing"] += (<Members *> value).expiry_count > 0
             self.part_counts[part.whole, "idempotent"] += value.type == TYPE_STREAM and (<Stream *> value).idempotency != NULL
         elif entry_encoding(entry) == ENCODING_LARGE:
             block_bytes += value_held_bytes(entry_value(entry))

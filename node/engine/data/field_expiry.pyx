@@ -29,7 +29,7 @@ from node.engine.data.entries cimport GONE_FIELDS
 from node.engine.data.keyspace cimport Edit
 from node.engine.structures.members cimport Members, members_count, members_find, members_remove, members_walk
 from node.engine.memory.span cimport Span, span_bytes, span_of
-from node.engine.memory.table cimport GATHER_MAX, table_find, word_entry
+from node.engine.memory.table cimport GATHER_MAX
 
 cdef enum:
     TOGETHER = 64  # the batch size: fields per HDEL, and hashes per lookup
@@ -124,28 +124,13 @@ def expire_fields(Keyspace keyspace not None, int64_t budget_fields):
     return False
 
 
-# Whether the named hash still has an expiring field. HPERSIST does not remove it from Part.hashes_with_expiry.
-cdef bint _lapses(Keyspace keyspace, Database *database, Span name) noexcept:
-    cdef Key key = keyspace.locate(name)
-    cdef uint64_t *word = table_find(&database.table[key.slot], key.hash, key.name)
-    cdef Entry *entry = NULL if word == NULL else word_entry(word[0])
-    if entry == NULL or entry_type(entry) != TYPE_HASH or entry_encoding(entry) != ENCODING_OBJECT:
-        return False
-    return (<Members *> entry_object(entry)).expiry_count > 0
-
-
-# The name of a hash in this part that has an expiring field, or None. It forgets the other hashes that it meets.
-cdef bytes _expiring_hash_of(Keyspace keyspace, Database *database, Part *part):
+# The name of a hash in this part that has an expiring field, or None.
+cdef bytes _expiring_hash_of(Part *part):
     cdef Entry *found[GATHER_MAX]
     cdef uint64_t cursor = 0
-    cdef uint32_t count, index
-    cdef bytes name
     while part.hashes_with_expiry != NULL:
-        count = members_walk(part.hashes_with_expiry, &cursor, found)
-        for name in [span_bytes(entry_key(found[index])) for index in range(count)]:
-            if _lapses(keyspace, database, span_of(PyBytes_AS_STRING(name), PyBytes_GET_SIZE(name))):
-                return name
-            database_note_fields(&keyspace.store, database, span_of(PyBytes_AS_STRING(name), PyBytes_GET_SIZE(name)), 0)
+        if members_walk(part.hashes_with_expiry, &cursor, found) > 0:
+            return span_bytes(entry_key(found[0]))
         if cursor == 0:
             break
     return None
@@ -158,7 +143,7 @@ def expiring_hash(Keyspace keyspace not None):
     for number in range(keyspace.database_count):
         part = database_first_part(keyspace.databases[number])
         while part != NULL:
-            name = _expiring_hash_of(keyspace, keyspace.databases[number], part)
+            name = _expiring_hash_of(part)
             if name is not None:
                 return number, name
             part = part.next

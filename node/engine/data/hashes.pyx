@@ -32,6 +32,7 @@ from node.engine.memory.entry cimport (
 from node.engine.data.keyspace cimport EXPIRY_KEEP, EXPIRY_NONE, Edit
 from node.engine.data.entries cimport GONE_FIELDS
 from node.engine.data.field_expiry cimport lapse_note
+from node.engine.structures.database cimport database_forget_fields
 from node.engine.structures.members cimport (
     members_count,
     members_find,
@@ -155,6 +156,13 @@ cdef int _put_member(Keyspace keyspace, Members *members, Span field, Span value
     if members_put(&keyspace.store, members, field, encoding, value, 0, expiry_ms) == NULL:
         raise MemoryError(f"no memory for a field of {field.len_bytes} and a value of {value.len_bytes} bytes")
     return 0
+
+
+# Ends an edit of a large hash. One that has lost its last field expiry leaves the list that INFO counts.
+cdef inline void _end_edit(Keyspace keyspace, Edit *edit, bint had_expiries) noexcept:
+    keyspace.end_edit(edit)
+    if had_expiries and (<Members *> edit.object).expiry_count == 0:
+        database_forget_fields(&keyspace.store, edit.database, edit.entry)
 
 
 cdef Members *_new_members(Keyspace keyspace) except NULL:
@@ -310,8 +318,9 @@ cdef Entry *_put_large(
     cdef int64_t before = members_count(members)
     cdef Entry *member = NULL
     cdef bint was_expired = False
+    cdef bint had_expiries = members.expiry_count > 0
     cdef Edit edit
-    if members.expiry_count > 0:
+    if had_expiries:
         member = members_find(&keyspace.store, members, field)
         was_expired = member != NULL and keyspace.is_expired(member)
     if expiry_ms == FIELD_KEEP_EXPIRY:
@@ -324,7 +333,7 @@ cdef Entry *_put_large(
     try:
         _put_member(keyspace, members, field, value, expiry_ms)
     finally:
-        keyspace.end_edit(&edit)
+        _end_edit(keyspace, &edit, had_expiries)
     created[0] = was_expired or members_count(members) != before
     if expiry_ms >= 0:
         lapse_note(keyspace, database, key, entry)
@@ -334,15 +343,16 @@ cdef Entry *_put_large(
 cdef Entry *hash_set_expiry(Keyspace keyspace, int database, Key *key, Entry *entry, Span field, int64_t when_ms) except NULL:
     cdef Members *members
     cdef Edit edit
-    cdef bint done
+    cdef bint done, had_expiries
     if entry_encoding(entry) != ENCODING_OBJECT:
         if when_ms < 0:
             return entry
         entry = hash_make_large(keyspace, database, key, entry)
     members = <Members *> entry_object(entry)
+    had_expiries = members.expiry_count > 0
     keyspace.begin_edit(database, key, entry, &edit)
     done = members_set_expiry(&keyspace.store, members, field, when_ms) != NULL
-    keyspace.end_edit(&edit)
+    _end_edit(keyspace, &edit, had_expiries)
     if not done:
         raise MemoryError(f"no memory for a field of {field.len_bytes} bytes with an expiry")
     if when_ms >= 0:
@@ -358,15 +368,17 @@ cdef Entry *hash_remove(Keyspace keyspace, int database, Key *key, Entry *entry,
     cdef const uint8_t *at
     cdef Py_ssize_t index = 0, len_bytes
     cdef Edit edit
+    cdef bint had_expiries
     removed[0] = False
     if members != NULL:
         member = members_find(&keyspace.store, members, field)
         if member == NULL or keyspace.is_expired(member):  # active expiry deletes an expired field, with its own effect
             return entry
         removed[0] = True
+        had_expiries = members.expiry_count > 0
         keyspace.begin_edit(database, key, entry, &edit)
         members_remove(&keyspace.store, members, field)
-        keyspace.end_edit(&edit)
+        _end_edit(keyspace, &edit, had_expiries)
         if members_count(members) > 0:
             return entry
     else:

@@ -79,7 +79,7 @@ def stale_share(Keyspace keyspace not None):
 
 
 def expiring_hashes(Keyspace keyspace not None, int number):
-    """The number of hashes with expiring fields. A deleted hash may be counted until its earliest field expiry."""
+    """The number of hashes with expiring fields."""
     keyspace.check_database(number)
     cdef Part *part = database_first_part(keyspace.databases[number])
     cdef int64_t count = 0

@@ -101,6 +101,30 @@ def test_stale_keys_and_hashes_with_expiring_fields(ours):
     assert ",subexpiry=1\r\n" in render(ours, ["keyspace"])
 
 
+@pytest.mark.parametrize(
+    ("request_line", "hashes"),
+    [
+        ("HDEL h f", 0),
+        ("HDEL h g", 1),
+        ("HPERSIST h FIELDS 1 f", 0),
+        ("HSET h f w", 0),
+        ("HSETEX h FIELDS 1 f w", 0),
+        ("HSETEX h KEEPTTL FIELDS 1 f w", 1),
+        ("HGETEX h PERSIST FIELDS 1 f", 0),
+        ("HGETDEL h FIELDS 1 f", 0),
+        ("HEXPIRE h 0 FIELDS 1 f", 0),
+        ("HINCRBY h f 1", 1),
+        ("SET h text", 0),
+        ("RENAME h i", 1),
+        ("COPY h i", 2),
+    ],
+)
+def test_a_hash_counts_only_while_a_field_has_a_ttl(ours, request_line, hashes):
+    ours.feed(b"HSET h f 1 g 2\r\nHEXPIRE h 99 FIELDS 1 f\r\n")
+    assert not ours.feed(request_line.encode() + b"\r\n").startswith(b"-")
+    assert f",subexpiry={hashes}\r\n" in render(ours, ["keyspace"])
+
+
 def test_a_client_list_made_in_steps_is_whole_and_keeps_its_place_in_a_pipeline(server):
     listing = [b"CLIENT", b"LIST", b"TYPE", b"normal"]
     with ExitStack() as stack:
