@@ -105,6 +105,8 @@ def resetstat(session: Session, _args: list[bytes]) -> Reply:
         node.engine.keyspace.tier.reset_statistics()
     node.meter.reset_statistics()
     node.users.reset_statistics()
+    if node.persistence is not None:
+        node.persistence.reset_statistics()
     if "syncs" in node.info_sections:
         reset_syncs(node_of(session).replication)
     return OK

@@ -194,6 +194,7 @@ class AppendLog:
         self._good = True
         self._rewrites = 0
         self._failures = 0
+        self._delayed_at_reset = 0
         self._has_read_manifest = False
         self._created: set[str] = set()  # our files that no manifest has listed yet
         self._flush_to = -1  # until this offset is flushed, the writer flushes as with `always`
@@ -274,6 +275,11 @@ class AppendLog:
             not self._complete or writer.lost or writer.broken or writer.written < self._unlogged_acked_offset
         )
 
+    def reset_statistics(self) -> None:
+        """CONFIG RESETSTAT."""
+        self._rewrites = self._failures = 0
+        self._delayed_at_reset = 0 if self._writer is None else self._writer.delayed
+
     def info_fields(self) -> list[tuple[str, object]]:
         """Fields for INFO persistence."""
         writer, rewrite = self._writer, self._rewrite
@@ -297,7 +303,7 @@ class AppendLog:
                 ("aof_pending_rewrite", 0),
                 ("aof_buffer_length", writer.queued_bytes),
                 ("aof_pending_bio_fsync", int(writer.synced < writer.written)),
-                ("aof_delayed_fsync", writer.delayed),
+                ("aof_delayed_fsync", writer.delayed - self._delayed_at_reset),
                 ("grapevine_aof_complete", self.has_all),
             ]
         return fields
@@ -408,6 +414,7 @@ class AppendLog:
             self._begin(writer, fd)
             self._complete = True
         self._writer = writer
+        self._delayed_at_reset = 0
         self._progress = (-1, self._clock_ms())
         self._attach(writer)
         self._watch_disk(writer, self._clock_ms())

@@ -342,6 +342,11 @@ class Persistence(DataFiles):
         """LASTSAVE: Unix time of the last good file, or of the start."""
         return self._status.saved_s
 
+    def reset_statistics(self) -> None:
+        """CONFIG RESETSTAT."""
+        self._status.saves = self._status.failures = 0
+        self.log.reset_statistics()
+
     def info_fields(self) -> list[tuple[str, object]]:
         """The section `persistence` of INFO."""
         save, stored, status = self._save, self.stored, self._status

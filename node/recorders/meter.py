@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import resource
 import sys
+from collections.abc import Callable
 from functools import cache, cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -49,11 +50,13 @@ class Meter:
         peak_s: Unix time of the sample with the most memory.
         startup_bytes: resident memory after the start, without data: interpreter, code, libraries.
         exceeded_ms: the total time above maxmemory, excluding the current period.
+        on_reset: the further parts of CONFIG RESETSTAT. The engine and the keyspace are reset before them.
     """
 
     def __init__(self, engine: Engine, now_ms: int) -> None:
         self._engine = engine
         self.closed_clients = ClosedClients()
+        self.on_reset: list[Callable[[], None]] = []
         self._samples: list[tuple[int, Rates]] = []  # the time in ms, and the totals so far
         self._rates: Rates | None = None  # of these samples, once somebody has asked
         self._process: ProcessSample | None = None
@@ -141,6 +144,8 @@ class Meter:
         self.exceeded_ms = 0
         self.turns = self.turns_us = self.longest_turn_us = self.longest_step_us = 0
         self.sleeps = self.busy_polls = self.finds = self.busy_polled_us = 0
+        for reset in self.on_reset:
+            reset()
 
     def commands_us(self) -> int:
         """Time in commands. EXEC and scripts are left out: the commands that they run count themselves."""

@@ -36,6 +36,7 @@ class DumpCommands:
     def __init__(self, saver: Saver, forward: AskPrimaries) -> None:
         self.saver = saver
         self._forward = forward
+        self._saves_at_reset = 0
 
     @classmethod
     def of(
@@ -48,9 +49,17 @@ class DumpCommands:
         local = Siblings.of(router.config)
         if local is None or not router.config.flag("router-hide-cluster"):
             return None
-        return cls(
-            Saver(router, local.directory, SealedFiles(watch_file_keys(router.config)), start), forward
-        )
+
+        saver = Saver(router, local.directory, SealedFiles(watch_file_keys(router.config)), start)
+        commands = cls(saver, forward)
+        router.meter.on_reset.append(commands._reset_statistics)
+        return commands
+
+    def _reset_statistics(self) -> None:
+        """The record goes on counting, because the saver compares its number."""
+        with suppress(Failed, OSError):  # `warning_fields` has the reason
+            record = self.saver.record()
+            self._saves_at_reset = 0 if record is None else record.saves
 
     async def reply(self, request: Request, first: FirstReply | None = None) -> bytes:
         """The encoded reply to any command with the rule `all_primaries`. Raises as `forward`."""
@@ -140,7 +149,7 @@ class DumpCommands:
             "rdb_current_bgsave_time_sec": self.saver.running_s if is_saving else -1,
             "rdb_last_bgsave_time_sec": record.took_s,
             "rdb_last_save_time": record.saved_s,
-            "rdb_saves": record.saves,
+            "rdb_saves": record.saves - self._saves_at_reset,
         }
         if not (is_saving or self.saver.may_ask_nodes):  # a BGSAVE then begins at the primaries alone
             del fields["rdb_bgsave_in_progress"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -198,11 +199,14 @@ async def read_info(node: Primary, *sections: str) -> dict[str, str]:
 
 async def _until_save_ends(node: Primary) -> dict[str, str]:
     """The next save may have begun by then."""
-    interval_s, saves = POLL_INTERVAL_S, ""
+    interval_s = POLL_INTERVAL_S
+    saves_before = math.inf
     while True:
         fields = await read_info(node, "persistence")
-        saves = saves or fields["rdb_saves"]
-        if fields["rdb_bgsave_in_progress"] == "0" or fields["rdb_saves"] != saves:
+        saves = int(fields["rdb_saves"])
+        if fields["rdb_bgsave_in_progress"] == "0" or saves > saves_before:
             return fields
+
+        saves_before = saves  # CONFIG RESETSTAT may lower it
         await trio.sleep(interval_s)
         interval_s = min(2 * interval_s, POLL_INTERVAL_S_MAX)
