@@ -274,6 +274,7 @@ class Node:
         watch_renames(config, self.engine)
         self.ports = ClientPorts(config, self.pump, member_bind(config))
         self.memcached = MemcachedPort(self, self.ports)
+        self._close_listeners.append(self.memcached.on_close)
 
     # ----------------------------------------------------------------------------------- for commands
 

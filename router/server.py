@@ -100,6 +100,7 @@ from router.endpoints import Endpoints
 from router.local_port import LocalPort
 from router.proxy.config_set import NOT_FOR_PROXIES, conflict_of
 from router.proxy.memcached import MemcachedProxyPort
+from router.proxy.memcached_stats import RouterStats
 from router.proxy.node_connections import SHARED_DESCRIPTORS
 from router.proxy.proxy import Proxy, ProxyPort
 from router.redirected_clients import RedirectedClients
@@ -174,6 +175,8 @@ class Router:
         self._siblings = SiblingLinks(config, service) if config.integer(OWN_PORT) else None
         commands = router_commands(all_commands(), self._redirected.on_slots_asked)
         commands = map(self._whole_server.extend, map(self._with_announcement, commands))
+        self._memcached_stats = RouterStats(config, service)
+        commands = map(self._memcached_stats.extend, commands)
         if self._siblings is not None:
             commands = map(self._siblings.extend, map(SiblingClients(self._siblings).extend, commands))
         self.engine = assemble_engine(
@@ -271,6 +274,7 @@ class Router:
         self.proxy.gone(session)
         self.meter.closed_clients.on_close(session)
         self._redirected.on_close(session)
+        self._memcached_stats.on_close(session)
         self.proxy.loading.note_restore(session, is_running=False)
 
     def _with_announcement(self, spec: CommandSpec) -> CommandSpec:
@@ -414,7 +418,7 @@ class Router:
                 )
                 await nursery.start(self._local_port.run, local_protocol, stack, self._stop)
                 if memcached.wanted:
-                    memcached.open(MemcachedProxyPort(self.proxy, self.engine, self.config, self.users))
+                    memcached.open(MemcachedProxyPort(self, self.proxy, self._memcached_stats))
                 nursery.start_soon(self._watch_ports)
                 nursery.start_soon(self._own_host.run)
                 KEPT.discard()

@@ -1,7 +1,7 @@
 """Replies to infrequent memcached requests: `stats`, auto discovery and settings.
 
 Statistics have memcached's names, so that its monitoring tools can read them. Items, bytes and evictions
-cover the whole data set. Request counters cover only memcached clients.
+cover the whole data set. Requests, connections and traffic cover only memcached clients.
 
 Source: https://github.com/memcached/memcached/blob/master/doc/protocol.txt
 https://docs.aws.amazon.com/AmazonElastiCache/latest/dg/AutoDiscovery.AddingToYourClientLibrary.html
@@ -9,10 +9,8 @@ https://docs.aws.amazon.com/AmazonElastiCache/latest/dg/AutoDiscovery.AddingToYo
 
 from __future__ import annotations
 
-import os
-import resource
 import struct
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from node.config.config import SetError
@@ -20,13 +18,12 @@ from node.engine.memcached.conversation import MemcachedSession
 from node.engine.memcached.details import Details
 from node.engine.requests.authorization import forbids_like
 from node.memcached.endpoint import ConfigurationEndpoint
+from node.memcached.port_figures import Figures, PortFigures, stat_lines
 
 if TYPE_CHECKING:
     from node.context import NodeContext
     from node.engine.memcached.conversation import Memcached
     from node.engine.requests.session import Session
-
-type Figures = Iterable[tuple[str, object]]
 
 _BAD_FORMAT: Final = b"CLIENT_ERROR bad command line format\r\n"
 _MEGABYTE: Final = 1 << 20
@@ -56,6 +53,9 @@ class Answers:
         self._details = Details(memcached)
         self._verbosity = 0
         self._endpoint = ConfigurationEndpoint(node.config)
+        self.port = PortFigures(node, memcached, MemcachedSession)
+        self._evicted_at_reset = self._expired_at_reset = 0
+        node.meter.on_reset.append(self._reset)
 
     def __call__(self, session: Session, words: Sequence[bytes]) -> bytes:
         """Returns the whole reply, with its line ends.
@@ -107,23 +107,29 @@ class Answers:
 
     def _stats(self, words: Sequence[bytes]) -> bytes:
         if not words:
-            return _lines(self._general())
+            return stat_lines(self._general())
         if words[0] == b"reset":
-            self._memcached.reset_statistics()
-            self._details.clear()
+            self._reset()
             return b"RESET\r\n"
         groups: dict[bytes, Callable[[], Figures]] = {
             b"settings": self._settings,
             b"items": self._items,
             b"slabs": self._slabs,
-            b"conns": self._connections,
+            b"conns": self.port.connections,
             b"sizes": lambda: [("sizes_status", "disabled")],
         }
         if words[0] in groups:
-            return _lines(groups[words[0]]())
+            return stat_lines(groups[words[0]]())
         if words[0] == b"detail":
             return self._detail(words[1] if len(words) > 1 else b"")
         return b"ERROR\r\n"
+
+    def _reset(self) -> None:
+        """INFO goes on counting, unless this is part of CONFIG RESETSTAT."""
+        self.port.reset()
+        self._details.clear()
+        self._evicted_at_reset = self._node.engine.keyspace.evicted
+        self._expired_at_reset = self._node.engine.keyspace.expired
 
     def _detail(self, wanted: bytes) -> bytes:
         match wanted:
@@ -136,64 +142,45 @@ class Answers:
 
     def _general(self) -> Figures:
         node, engine = self._node, self._node.engine
-        counters, ours = engine.statistics(), self._memcached.statistics()
-        usage = resource.getrusage(resource.RUSAGE_SELF)
-        connections = sum(1 for _ in self._sessions())
-        yield "pid", os.getpid()
-        yield "uptime", (engine.monotonic_now_ms - node.started_ms) // 1000
+        ours = self._memcached.statistics()
+        yield from self.port.general()
         yield "time", engine.now_ms // 1000
         yield "version", self._memcached.version.decode()
         yield "pointer_size", struct.calcsize("P") * 8
-        yield "rusage_user", f"{usage.ru_utime:.6f}"
-        yield "rusage_system", f"{usage.ru_stime:.6f}"
-        yield "max_connections", node.pump.max_clients
-        yield "curr_connections", connections
-        yield "total_connections", ours["connections"]
-        yield "rejected_connections", counters["rejected_connections"]
-        yield "connection_structures", connections
         for name in _COUNTERS:
             yield name, ours[name]
-        yield "bytes_read", counters["net_input_bytes"]
-        yield "bytes_written", counters["net_output_bytes"]
         yield "limit_maxbytes", node.config.integer("maxmemory")
         yield "accepting_conns", 1
         yield "listen_disabled_num", 0
-        yield "threads", 1
         yield "hash_is_expanding", 0
         yield "curr_items", engine.keyspace.size(0)
         yield "total_items", ours["total_items"]
         yield "bytes", engine.keyspace.memory()["used_bytes"]
-        yield "evictions", engine.keyspace.evicted
-        yield "reclaimed", engine.keyspace.expired
+        yield "evictions", engine.keyspace.evicted - self._evicted_at_reset
+        yield "reclaimed", engine.keyspace.expired - self._expired_at_reset
 
     def _settings(self) -> Figures:
         config = self._node.config
         yield "maxbytes", config.integer("maxmemory")
-        yield "maxconns", self._node.pump.max_clients
-        yield "tcpport", config.integer("memcached-port") or config.integer("memcached-tls-port")
-        yield "udpport", 0
-        yield "inter", config.text("bind")
+        yield from self.port.settings()
         yield "verbosity", self._verbosity
         yield (
             "evictions",
             "off" if config.text("maxmemory-policy") == _POLICIES_WITHOUT_EVICTION else "on",
         )
-        yield "num_threads", 1
         yield "cas_enabled", "yes"
-        yield "tcp_backlog", config.integer("tcp-backlog")
         yield "item_size_max", config.integer("item-size-max")
         yield "flush_enabled", "yes"
         yield "dump_enabled", "yes"
         yield "binding_protocol", "auto-negotiate"
-        yield "idle_timeout", config.integer("timeout")
 
     def _items(self) -> Figures:
         """`stats items`. Grapevine has no slab classes, so all items are reported in class 1."""
         keyspace = self._node.engine.keyspace
         if keyspace.size(0):
             yield "items:1:number", keyspace.size(0)
-            yield "items:1:evicted", keyspace.evicted
-            yield "items:1:reclaimed", keyspace.expired
+            yield "items:1:evicted", keyspace.evicted - self._evicted_at_reset
+            yield "items:1:reclaimed", keyspace.expired - self._expired_at_reset
             yield "items:1:mem_requested", keyspace.memory()["used_bytes"]
 
     def _slabs(self) -> Figures:
@@ -214,17 +201,6 @@ class Answers:
             yield "1:touch_hits", ours["touch_hits"]
         yield "active_slabs", 1 if count else 0
         yield "total_malloced", memory["held_bytes"]
-
-    def _connections(self) -> Figures:
-        now_ms = self._node.engine.monotonic_now_ms
-        for session in self._sessions():
-            yield f"{session.fd}:addr", f"tcp:{session.address}"
-            yield f"{session.fd}:listen_addr", f"tcp:{session.local_address}"
-            yield f"{session.fd}:state", "conn_parse_cmd" if session.active_ms == now_ms else "conn_read"
-            yield f"{session.fd}:secs_since_last_cmd", (now_ms - session.active_ms) // 1000
-
-    def _sessions(self) -> Iterable[Session]:
-        return (each for each in self._node.pump.sessions.values() if isinstance(each, MemcachedSession))
 
 
 _COUNTERS: Final = (
@@ -248,12 +224,4 @@ _COUNTERS: Final = (
     "touch_misses",
     "store_too_large",
     "store_no_memory",
-    "auth_cmds",
-    "auth_errors",
 )
-
-
-def _lines(figures: Figures) -> bytes:
-    return (
-        b"".join(f"STAT {name} {value}\r\n".encode(errors="replace") for name, value in figures) + b"END\r\n"
-    )

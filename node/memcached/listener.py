@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.context import NodeContext
     from node.engine.requests.engine import Engine
+    from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
     from node.network.client_ports import ClientPorts
 
@@ -97,6 +98,7 @@ class MemcachedPort:
         """
         self._node = node
         self._memcached: Memcached | None = None
+        self._answers: Answers | None = None
         self._listeners = MemcachedListeners(node.config, node.pump, ports)
         if (wanted := self._listeners.wanted) and node.config.flag("cluster-enabled"):
             raise StartError(
@@ -110,7 +112,7 @@ class MemcachedPort:
         if self._memcached is None:
             node = self._node
             self._memcached = configured_memcached(node.engine, node.config, node.users)
-            self._memcached.ask = Answers(node, self._memcached)
+            self._memcached.ask = self._answers = Answers(node, self._memcached)
         return self._memcached
 
     def bound(self) -> AbstractContextManager[None]:
@@ -125,6 +127,11 @@ class MemcachedPort:
     def close(self) -> None:
         """Stops accepting clients. Open connections stay."""
         self._listeners.close()
+
+    def on_close(self, session: Session) -> None:
+        """Called by the pump when a connection has ended."""
+        if self._answers is not None:
+            self._answers.port.on_close(session)
 
     def tick(self) -> None:
         """Runs a delayed flush_all when it is due. Call it a few times a second."""

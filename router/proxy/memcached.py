@@ -10,15 +10,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_bulk, encode_command
-from node.context import process_of
 from node.engine.proxy.memcached_client import MemcachedClient
 from node.memcached.endpoint import ConfigurationEndpoint
 from node.memcached.listener import configured_memcached
+from node.memcached.port_figures import PortFigures
 from router.proxy import fan_out
+from router.proxy.memcached_stats import RouterStats, added_up
 
 if TYPE_CHECKING:
-    from node.acl.users import Users
     from node.config.config import Config
+    from node.context import ProcessContext
     from node.engine.requests.engine import Engine
     from router.proxy.fan_out import Join
     from router.proxy.node_connections import NodeConnections
@@ -29,21 +30,16 @@ AskAboutKeys = Callable[["NodeConnections", bytes, "Join", bool], Awaitable[byte
 
 LIMIT_MIN_MB: Final = 8  # of `cache_memlimit`
 
-# The `stats` fields that are summed over all primaries. The other fields are taken from one node.
-COUNTED: Final = frozenset(
-    b"cmd_get cmd_set cmd_flush cmd_touch cmd_meta get_hits get_misses delete_misses delete_hits incr_misses"
-    b" incr_hits decr_misses decr_hits cas_misses cas_hits cas_badval touch_hits touch_misses"
-    b" store_too_large store_no_memory bytes_read bytes_written limit_maxbytes maxbytes curr_items"
-    b" total_items bytes evictions reclaimed active_slabs total_malloced".split()
-)
-
 
 class MemcachedProxyPort:
     """The memcached port's `protocol` for Pump.listen."""
 
-    def __init__(self, proxy: Proxy, engine: Engine, config: Config, users: Users) -> None:
+    def __init__(self, router: ProcessContext, proxy: Proxy, stats: RouterStats) -> None:
         self._proxy = proxy
-        self._memcached = configured_memcached(engine, config, users)
+        self._memcached = configured_memcached(router.engine, router.config, router.users)
+        stats.own = PortFigures(router, self._memcached, MemcachedClient)
+        router.meter.on_reset.append(stats.own.reset)
+        proxy.memcached.stats = stats
 
     def __call__(self, _engine: Engine, *, address: str, local_address: str) -> MemcachedClient:
         return self._proxy.welcome_memcached(self._memcached, address, local_address)
@@ -65,6 +61,7 @@ class WholeCluster:
         self._ask_about_keys = ask_about_keys
         self._endpoint = ConfigurationEndpoint(config)
         self._ask_all = ask_all
+        self.stats: RouterStats | None = None  # set with the port
 
     async def answer(self, client: MemcachedClient, links: NodeConnections, words: Sequence[bytes]) -> bytes:
         """The complete reply to one command line."""
@@ -81,8 +78,7 @@ class WholeCluster:
         request = encode_command("MEMCACHED", b" ".join(words) + b"\r\n")
         join: Join = fan_out.all_succeeded
         if words[0] == b"stats":
-            sessions = process_of(client).pump.sessions.values()
-            join = partial(added_up, connections=sum(isinstance(each, MemcachedClient) for each in sessions))
+            join = _stats
         if words[1:2] in ([b"cachedump"], [b"metadump"]):
             limited = words[1] == b"cachedump" and len(words) > 3 and words[3].isdigit()
             join = partial(_concatenated, int(words[3][-10:]) if limited else 0)
@@ -96,45 +92,16 @@ class WholeCluster:
         finally:  # also if the client has left, as after `noreply`
             if is_flush and links.pool.hot is not None:
                 links.pool.hot.forget()
-        return reply if reply.startswith(b"-") else _inside(reply)
+
+        if reply.startswith(b"-"):
+            return reply
+        if words[0] == b"stats" and self.stats is not None:
+            return await self.stats.complete(words, _inside(reply))
+        return _inside(reply)
 
 
-def added_up(replies: Sequence[bytes], connections: int = 0) -> bytes:
-    """Merges the `stats` replies of several nodes. `connections`: the router's memcached clients."""
-    if error := fan_out.first_error(replies):
-        return error
-
-    figures: dict[bytes, bytes] = {}
-    prefixes: dict[bytes, list[int]] = {}
-    for reply in replies:
-        for line in _inside(reply).split(b"\r\n"):
-            if line.startswith(b"PREFIX "):
-                prefix, *counts = line.removeprefix(b"PREFIX ").rsplit(b" ", 8)
-                sums = prefixes.setdefault(prefix, [0] * 4)
-                prefixes[prefix] = [
-                    total + int(count) for total, count in zip(sums, counts[1::2], strict=True)
-                ]
-                continue
-
-            stat, _, figure = line.partition(b" ")
-            if stat != b"STAT":
-                continue
-            name, _, value = figure.partition(b" ")
-            is_counter = (name in COUNTED or b":" in name) and value.isdigit()
-            if is_counter and name in figures:
-                value = b"%d" % (int(figures[name]) + int(value))
-                figures[name] = value
-            figures.setdefault(name, value)
-
-    if b"curr_connections" in figures:
-        figures[b"curr_connections"] = b"%d" % connections
-    text = b"".join(b"STAT %b %b\r\n" % figure for figure in figures.items())
-    text += b"".join(
-        b"PREFIX %b " % prefix + b"get %d hit %d set %d del %d\r\n" % tuple(counts)
-        for prefix, counts in prefixes.items()
-    )
-    text = text + b"END\r\n" if text else _inside(replies[0])
-    return encode_bulk(text)
+def _stats(replies: Sequence[bytes]) -> bytes:
+    return fan_out.first_error(replies) or encode_bulk(added_up([_inside(each) for each in replies]))
 
 
 def _concatenated(lines_max: int, replies: Sequence[bytes]) -> bytes:

@@ -291,7 +291,7 @@ class Proxy:
             self._monitoring.dump_fields = self._dump.persistence_fields
         ask_primaries = (self._dump or self._primaries).reply
         self._transactions = Transactions(pump, self._retries, self._batches, ask_primaries, self._monitoring)
-        self._memcached = WholeCluster(config, self._primaries.ask_all, partial(all_keys.ask, self._retries))
+        self.memcached = WholeCluster(config, self._primaries.ask_all, partial(all_keys.ask, self._retries))
         connection = ConnectionCommands(self.states, self._retries)
 
         # Each way returns the encoded reply.
@@ -689,7 +689,7 @@ class Proxy:
         client, links, _, words = request
         if not isinstance(client, MemcachedClient):  # only the router knows what may be inside
             raise CommandError("ERR MEMCACHED is for routers: memcached clients use the memcached-port")
-        return await self._memcached.answer(client, links, words)
+        return await self.memcached.answer(client, links, words)
 
     async def _execute(self, request: Request) -> bytes:
         client, links, _, _ = request

@@ -291,6 +291,7 @@ cdef int _extend(MemcachedSession s, Key *key, Entry *entry, Span more, bint in_
     else:
         memcpy(text + old_bytes, more.at, <size_t> more.len_bytes)
     stored[0] = put_notes(s.keyspace, s.database, key, client_flags_of(entry), cas, 0)
+    s.shared.counters.total_items += 1
     return effect_put(s, key, stored[0])
 
 

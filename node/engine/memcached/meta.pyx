@@ -206,7 +206,6 @@ cdef bint _read_flags(MemcachedSession s) except -1:
         return False
     if verb == VERB_META_GET and (s.meta.has_exptime or s.meta.vivify):
         s.request.verb = VERB_META_CHANGE
-    s.shared.counters.cmd_meta += 1
     return True
 
 
@@ -294,23 +293,29 @@ cdef int _mget(MemcachedSession s) except -1:
     cdef uint8_t state
     cdef Span word
     cdef int index
-    s.shared.counters.cmd_get += 1
     if entry == NULL and meta.vivify and not s.engine.evictor.refuses_writes() and (
         s.keyspace.namespaces is None or s.keyspace.namespaces.declared_refusal(s) is None
     ):
         expire_ms = expires_at(now_ms, meta.vivify_exptime)
         made = wins = True
+        s.shared.counters.total_items += 1
         _prefer_later_expiry(s)
         entry = put_item(
             s.keyspace, s.database, &key, span_of(NULL, 0), NULL, expire_ms, 0,
             meta.new_cas if meta.has_new_cas else next_cas(s.keyspace),
         )
     if entry == NULL or entry_type(entry) != TYPE_STRING:
+        s.shared.counters.cmd_get += 1
         s.shared.counters.get_misses += 1
         if entry == NULL and meta.has_exptime and EXPIRY_NONE != expires_at(now_ms, meta.exptime) <= now_ms:
             s.keyspace.remove(s.database, &key)  # ends a lease
         return 0 if s.meta_quiet else _write_code(s, b"EN")
-    s.shared.counters.get_hits += 1
+    if meta.has_exptime:
+        s.shared.counters.cmd_touch += 1
+        s.shared.counters.touch_hits += 1
+    else:
+        s.shared.counters.cmd_get += 1
+        s.shared.counters.get_hits += 1
     state = entry.flags & ENTRY_ITEM_STATE
     fetched = state & ENTRY_FETCHED != 0
     if s.keyspace.heat.kind == HEAT_CLOCK or s.keyspace.heat.kind == HEAT_TURNOVER:
@@ -402,6 +407,7 @@ cdef bint _set_stale(MemcachedSession s, Key *key, Entry **stored) except -1:
     state = <uint8_t> (entry.flags & ENTRY_TOKEN_SENT | ENTRY_STALE)
     put_item(s.keyspace, s.database, key, s.argv[s.argc - 1], NULL, EXPIRY_KEEP, s.meta.client_flags, cas)
     stored[0] = put_notes(s.keyspace, s.database, key, s.meta.client_flags, cas, state)
+    s.shared.counters.total_items += 1
     effect_put(s, key, stored[0])
     return True
 
@@ -496,6 +502,7 @@ cdef int _marithmetic(MemcachedSession s) except -1:
             note_missing_number(s, up)
             return _write_code(s, b"NF")
         made = True
+        s.shared.counters.total_items += 1
         _prefer_later_expiry(s)
         text_bytes = write_uint64(meta.initial, text) - text
         expire_ms = expires_at(s.keyspace.now_ms, meta.vivify_exptime)
@@ -538,6 +545,7 @@ cdef int _mdebug(MemcachedSession s) except -1:
     cdef int64_t left_s = -1
     cdef uint64_t idle_s = 0
     cdef bytes text
+    s.shared.counters.cmd_meta += 1  # memcached counts the other meta commands as gets, sets and so on
     if entry == NULL or entry_type(entry) != TYPE_STRING:
         return s.write_line(b"EN")
     if entry_expiry_ms(entry) != EXPIRY_NONE:

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from router.proxy.memcached import added_up
+from router.proxy.memcached_stats import added_up
 from tests.support.memcached import (
     END_ASKED,
     Cold,
@@ -169,7 +169,7 @@ def test_counts_of_several_nodes_add_up() -> None:
     one = b"PREFIX a get 3 hit 2 set 1 del 0\r\nPREFIX b get 0 hit 0 set 1 del 1\r\nEND\r\n"
     other = b"PREFIX a get 1 hit 1 set 1 del 1\r\nEND\r\n"
     nobody = b"END\r\n"
-    said = added_up([b"$%d\r\n%b\r\n" % (len(each), each) for each in (one, other, nobody)])
-    assert said.partition(b"\r\n")[2][:-2].splitlines() == [
+    said = added_up([one, other, nobody])
+    assert said.splitlines() == [
         b"PREFIX a get 4 hit 3 set 2 del 1", b"PREFIX b get 0 hit 0 set 1 del 1", b"END",
     ]  # fmt: skip
