@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
+from urllib.parse import unquote
 
 from client.inspection.cluster_view import build_rows
 from client.inspection.node_view import NodeView, Views
-from client.ports import LOCAL_HOST
-from gossip.machine import UNKNOWN_MACHINE
+from client.inspection.placement import lost_majority, lost_shard, real_machine, unplaced
 
 
 class MachineLoss(NamedTuple):
@@ -25,9 +25,10 @@ class MachineLoss(NamedTuple):
 def machine_loss(members: Views) -> MachineLoss:
     """Judges the members as they are now, so one that does not answer counts as lost already."""
     views = [each for each in members.values() if isinstance(each, NodeView)]
-    if len(views) > 1 and (unplaced := _unplaced(views)):
-        others = f" and {len(unplaced) - 1} more" if len(unplaced) > 1 else ""
-        return MachineLoss(None, f"the parameter machine names none at {min(unplaced)}{others}")
+    named = {str(each.address): (each.info.get("machine", ""), each.announced_host) for each in views}
+    if len(views) > 1 and (unknown := unplaced(named)):
+        others = f" and {len(unknown) - 1} more" if len(unknown) > 1 else ""
+        return MachineLoss(None, f"the parameter machine names none at {min(unknown)}{others}")
     machines = sorted({_machine(each) for each in views})
     if len(machines) < 2:
         return MachineLoss(False, "all members that answer run on one")
@@ -38,6 +39,20 @@ def machine_loss(members: Views) -> MachineLoss:
     if why := _lost_majority(views, _machine):
         return MachineLoss(False, why)
     return MachineLoss(True, f"any one of {len(machines)}{_about_routers(views)}")
+
+
+def loss_trouble(members: Views, loss: MachineLoss) -> str:
+    """The problem of a cluster that does not survive; '' also if all its nodes were put on one machine."""
+    views = [each for each in members.values() if isinstance(each, NodeView)]
+    machines = {_machine(each) for each in views if each.role != "router"}
+    lost = {name for each in views for name in each.info.get("grapevine_lost_machines", "").split(",")}
+    machines |= {real_machine(unquote(name)) for name in lost if name}
+    if loss.is_survived is not False or len(machines) < 2:
+        return ""
+    return (
+        f"the loss of one machine would stop the cluster: {loss.why}. It needs members on three machines,"
+        " and each shard on two: bring back what is down, or add a witness or a replica"
+    )
 
 
 def zone_loss(members: Views) -> str:
@@ -56,37 +71,23 @@ def zone_loss(members: Views) -> str:
 
 
 def _lost_shard(members: Views, views: Sequence[NodeView], place_of: Callable[[NodeView], str]) -> str:
-    """Names a place and a shard that would be lost with it; '' for none."""
     numbers = {row.id: row.shard for row in build_rows(members)}
     primary_ids = dict.fromkeys(line.id for view in views for line in view.lines if line.slots)
-    for place in sorted(set(map(place_of, views))):
-        left = [each for each in views if place_of(each) != place]
-        for primary_id in primary_ids:
-            if not any(each.id == primary_id or _can_replace(each, primary_id) for each in left):
-                return f"without {place}, shard {numbers.get(primary_id, '?')} has no copy that can lead"
-    return ""
+
+    leaders = {}
+    for primary_id in primary_ids:
+        copies = [each for each in views if each.id == primary_id or _can_replace(each, primary_id)]
+        leaders[str(numbers.get(primary_id, "?"))] = set(map(place_of, copies))
+    return lost_shard(leaders)
 
 
 def _lost_majority(views: Sequence[NodeView], place_of: Callable[[NodeView], str]) -> str:
-    """Names a place without which the voters are no majority; '' for none."""
-    voters = max(each.number("grapevine_voters") for each in views)
-    for place in sorted(set(map(place_of, views))):
-        votes = sum(each.number("grapevine_is_voter") for each in views if place_of(each) != place)
-        if 2 * votes <= voters:
-            return f"without {place}, {votes} of {voters} voters are no majority"
-    return ""
-
-
-def _unplaced(views: Sequence[NodeView]) -> list[str]:
-    """The members that may be on any machine. An address cannot be compared with the others' names."""
-    has_names = any(each.place.machine != each.announced_host for each in views)
-    unknown = (UNKNOWN_MACHINE, "") if has_names else (UNKNOWN_MACHINE,)
-    return [str(each.address) for each in views if each.info.get("machine", "") in unknown]
+    running = [place_of(each) for each in views if each.number("grapevine_is_voter")]
+    return lost_majority(running, max(each.number("grapevine_voters") for each in views))
 
 
 def _machine(view: NodeView) -> str:
-    """All loopback addresses belong to one machine."""
-    return LOCAL_HOST if view.place.machine.startswith("127.") else view.place.machine
+    return real_machine(view.place.machine)
 
 
 def _zone(view: NodeView) -> str:

@@ -60,6 +60,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has the only copy of its shard."
           description: If this node fails, its data is lost. Remove this rule if you run with REPLICAS=0.
+      - alert: GrapevineCannotLoseMachine # a cluster on one machine lacks the metric
+        expr: max by (namespace, job) (grapevine_machine_loss_stops) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The loss of one machine would stop {{ $labels.job }}."
+          description: "`grapevine status` names the machine. Bring back what is down, or add a witness or a replica."
       - alert: GrapevineBehindSource
         expr: (grapevine_follow_in_sync == 0) + on (namespace, job, instance) group_left (source) grapevine_follow_source_info
         for: 5m

@@ -14,7 +14,7 @@ from client.inspection.cluster_view import ClusterView, Row, build_rows
 from client.inspection.crashes import recent_crash
 from client.inspection.databases import databases_of, layout_of
 from client.inspection.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
-from client.inspection.machine_loss import machine_loss
+from client.inspection.machine_loss import loss_trouble, machine_loss
 from client.inspection.member_health import ProblemKind
 from client.inspection.namespace_usage import total_usage
 from client.inspection.node_view import NodeView, Views
@@ -60,6 +60,8 @@ class ClusterStatus:
         self.troubles = find_troubles(seen, REPORTED, plain=self.plain)
         if lost := majority_trouble(seen):
             self.troubles.append(lost)
+        if not self.troubles and self.loss is not None and (risk := loss_trouble(seen, self.loss)):
+            self.troubles.append(risk)  # beside another problem, it would only be that one's effect
         if view.removed:
             self.troubles.insert(0, f"{address} was removed from its cluster: ask another member")
 

@@ -15,6 +15,7 @@ import trio
 
 from client.inspection.placement import Place, failure_domains, shared_domains
 from gossip.former_members import LOST, REMOVED
+from gossip.machine import machine_of
 from gossip.members import MemberStatus
 from gossip.service import Service
 from gossip.topology import Topology
@@ -72,6 +73,11 @@ class ClusterMember:
     def hosts(self) -> set[str]:
         """The hosts of all members."""
         return {each.host for each in self.topology.members.values()}
+
+    def lost_machines(self) -> set[str]:
+        """The machines of the nodes that are dead for so long that the topology lacks them."""
+        lost = self.service.core.detector.members.former.with_status(LOST)
+        return {machine_of(each.meta.machine, each.meta.host) for each in lost if each.meta.kind == "node"}
 
     async def meet(self, host: str, _port: int, bus_port: int) -> None:
         """Joins our cluster with another member's cluster. Raises as `Service.meet`."""
@@ -138,6 +144,8 @@ class ClusterMember:
         if lost := members.former.with_status(LOST):
             named = sorted(f"{each.member}@{each.meta.host}:{each.meta.port}" for each in lost)
             yield "grapevine_members_lost", ",".join(named)
+        if machines := self.lost_machines():
+            yield "grapevine_lost_machines", ",".join(sorted(quote(name, safe=":") for name in machines))
         removed = [each.meta for each in members.all_gone() if each.status is MemberStatus.LEFT]
         removed += [each.meta for each in members.former.with_status(REMOVED)]
         if names := {name for each in removed for name in (each.host, each.machine) if name}:

@@ -21,6 +21,7 @@ from node.engine.requests.steps import Steps
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.monitoring.info import collect_lines, section_names
 from node.monitoring.info_metrics import add_field
+from node.monitoring.machine_risk import is_at_risk
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.monitoring.readiness import healthz, readyz
 from node.monitoring.slices import run_in_slices
@@ -181,6 +182,9 @@ def _add_cluster(out: Exposition, process: ProcessContext) -> None:
             "grapevine_members", states.count(status), text="Members by status, as seen from here.",
             status=status,
         )  # fmt: skip
+    if (at_risk := is_at_risk(topology, member.lost_machines())) is not None:
+        text = "Whether the loss of one machine would stop a cluster that has nodes on several."
+        out.add("grapevine_machine_loss_stops", int(at_risk), text=text)
     silence_ms = member.service.now_ms() - member.service.majority_heard_ms()
     out.add(
         "grapevine_majority_silence_seconds", max(0, silence_ms) / 1000,

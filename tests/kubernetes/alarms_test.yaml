@@ -77,6 +77,15 @@ tests:
       - expr: count by (instance) (ALERTS{alertstate="firing",alertname="GrapevineMemoryLimitReached"})
         eval_time: 10m
         exp_samples: [{labels: '{instance="a"}', value: 1}]
+  - name: one cluster has lost its witness for good, and another for five minutes
+    interval: 15s
+    input_series:
+      - {series: 'grapevine_machine_loss_stops{instance="a",job="lost"}', values: "1x80"}
+      - {series: 'grapevine_machine_loss_stops{instance="b",job="back"}', values: "0x50 1x20 0x10"}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing",alertname="GrapevineCannotLoseMachine"})
+        eval_time: 17m
+        exp_samples: [{labels: '{job="lost"}', value: 1}]
   - name: a new node joins a shard with a long history, and another job is down
     interval: 15s
     input_series:

@@ -91,6 +91,9 @@ def test_processes_tell_what_alarms_and_dashboard_ask_for(tmp_path: Path) -> Non
             *("tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", authority.file),
             *("tls-client-cert-file", certificate, "tls-client-key-file", key, "tls-port", free_ports(1)[0]),
         )
+        for each in (*cluster.ports, cluster.router_port):
+            cluster.node(each).config_set("machine", f"machine-{each}")
+        wait_until(lambda: "grapevine_machine_loss_stops" in scrape(port))
         for number in range(4):  # primary, replica, router, and a node that compresses
             reported += scrape(port + number)
     asked = set(METRIC.findall(ALARMS.read_text() + " ".join(questions())))

@@ -208,6 +208,13 @@ def prepare_trouble(cluster, prometheus, spare_port):
             cluster.node(line.address.port).config_set("zone", line.primary_id or line.id)
     for line in lines:
         cluster.node(line.address.port).config_set("zone", "")
+    with prometheus.expecting("CannotLoseMachine"):
+        set_locally(router, "machine", "a")
+        for line in lines:
+            cluster.node(line.address.port).config_set("machine", "b" if line.primary_id else "a")
+    set_locally(router, "machine", "")
+    for line in lines:
+        cluster.node(line.address.port).config_set("machine", "")
     with ExitStack() as late, prometheus.expecting("ClocksDiffer"):
         late.enter_context(NodeAhead(f"--set=http-port={spare_port}"))
     wait_until(lambda: not prometheus.firing(), within_s=60, describe=prometheus.firing)

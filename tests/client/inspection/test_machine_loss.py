@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from client.inspection.machine_loss import machine_loss
+from client.inspection.machine_loss import loss_trouble, machine_loss
 from client.topology import Address
 from tests.support.views import node_views
 
@@ -50,3 +50,29 @@ def test_names_of_machines_count_instead_of_addresses(machines, is_survived):
     for view, machine in zip(views.values(), machines.split(","), strict=True):
         view.info["machine"] = machine
     assert machine_loss(views).is_survived is is_survived
+
+
+@pytest.mark.parametrize(
+    ("hosts", "voters", "lost", "is_problem"),
+    [
+        ("a b c a", "1110", "", False),
+        ("a b b a", "1110", "", True),
+        ("a b c b", "1110", "", True),
+        ("a a a a", "1110", "", False),
+        ("a a a a", "1110", "a", False),
+        ("a a a a", "1110", "a,b", True),
+        ("127.0.0.1 127.0.0.2 127.0.0.3 127.0.0.4", "1110", "127.0.0.5", False),
+    ],
+)
+def test_only_a_cluster_on_one_machine_may_depend_on_one(hosts, voters, lost, is_problem):
+    views = cluster(hosts, voters)
+    views[min(views)].info["grapevine_lost_machines"] = lost
+    assert bool(loss_trouble(views, machine_loss(views))) is is_problem
+
+
+def test_a_router_elsewhere_leaves_a_cluster_on_one_machine_healthy():
+    views = cluster("a a a a", "1110")
+    far = Address("b", 6379)
+    views[far] = replace(views[max(views)], address=far, role="router", id="", primary_id="")
+    loss = machine_loss(views)
+    assert (loss.is_survived, loss_trouble(views, loss)) == (False, "")
