@@ -30,6 +30,7 @@ from router.proxy.dedicated_connections import DedicatedConnections
 from router.proxy.hidden_cluster import hides_cluster
 from router.proxy.identity import Identity
 from router.proxy.node_connections import LoginRefused, NodeConnections, send_and_wait
+from router.proxy.replica_statistics import reset_replicas
 from router.proxy.request import FirstReply, Request, run_here
 from router.proxy.retries import Retries, gather
 from router.proxy.scripts import Scripts
@@ -159,6 +160,7 @@ class AllPrimaries:
         if reply.startswith(b"-"):
             return reply
         if name == "config|resetstat":
+            await reset_replicas(process_of(client))
             await self._on_statistics_reset()
         return reply
 

@@ -34,7 +34,7 @@ log = logging.getLogger("grapevine.router")
 
 @dataclass(slots=True)
 class _Report:
-    """`baseline`: the counters at the proxy's CONFIG RESETSTAT, which reaches only the primaries."""
+    """`baseline`: the counters at the proxy's CONFIG RESETSTAT, which skips other machines' routers."""
 
     run_id: str
     users: dict[str, UserFigures] = field(default_factory=dict)
