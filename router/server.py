@@ -315,8 +315,7 @@ class Router:
             raise ValueError(text)
 
     def _info_replication(self) -> Iterable[tuple[str, object]]:
-        # The metrics show this role. Clients get the one of their port (replica_role.py).
-        yield "role", "master" if self._is_proxy else "router"
+        yield "role", "master"  # clients get the role of their port (replica_role.py)
         yield "connected_slaves", 0
         yield "master_repl_offset", 0
 

@@ -51,6 +51,7 @@ GAUGES: Final[Mapping[str, str]] = {
     "aof_current_size": "aof_current_size_bytes",
     "aof_base_size": "aof_base_size_bytes",
     "current_eviction_exceeded_time": "current_eviction_exceeded_time_ms",
+    "expired_stale_perc": "expired_stale_percentage",
     "repl_backlog_size": "replication_backlog_bytes",
     "repl_backlog_active": "repl_backlog_is_active",
     "repl_backlog_histlen": "repl_backlog_history_bytes",
@@ -129,6 +130,7 @@ COUNTERS: Final[Mapping[str, str]] = {
     "total_net_repl_output_bytes": "net_repl_output_bytes_total",
     "expired_subkeys": "expired_subkeys_total",
     "expired_keys": "expired_keys_total",
+    "expired_time_cap_reached_count": "expired_time_cap_reached_total",
     "evicted_keys": "evicted_keys_total",
     "evicted_clients": "evicted_clients_total",
     "total_eviction_exceeded_time": "eviction_exceeded_time_ms_total",
@@ -144,6 +146,9 @@ COUNTERS: Final[Mapping[str, str]] = {
     "used_cpu_user_main_thread": "cpu_user_main_thread_seconds_total",
     "unexpected_error_replies": "unexpected_error_replies",
     "total_error_replies": "total_error_replies",
+    "total_reads_processed": "total_reads_processed",
+    "total_writes_processed": "total_writes_processed",
+    "dump_payload_sanitizations": "dump_payload_sanitizations",
     "rdb_saves": "rdb_saves_total",
     "migrate_cached_sockets": "migrate_cached_sockets_total",
     "client_query_buffer_limit_disconnections": "client_query_buffer_limit_disconnections_total",
@@ -214,7 +219,7 @@ class FieldMetric(NamedTuple):
 METRICS: Final[Mapping[str, FieldMetric]] = {
     **{field: FieldMetric(f"redis_{field}") for field in SAME_GAUGES},
     **{field: FieldMetric(f"redis_{name}") for field, name in GAUGES.items()},
-    # Two of the exporter's counters lack the suffix _total, which the type `counter` requires.
+    # Some of the exporter's counters lack the suffix _total, which the type `counter` requires.
     **{
         field: FieldMetric(f"redis_{name}", "counter" if name.endswith("_total") else "untyped")
         for field, name in COUNTERS.items()

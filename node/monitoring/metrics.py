@@ -18,6 +18,7 @@ from client.topology import parse_fields
 from client.user_figures import parse_users
 from node.cluster.member_node import ClusterNode
 from node.engine.requests.steps import Steps
+from node.monitoring.client_keyspace import client_keyspace
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.monitoring.info import collect_lines, section_names
 from node.monitoring.info_metrics import add_field
@@ -58,6 +59,8 @@ INSTANCE: Final = (
     *("role", "redis_version", "grapevine_version", "redis_mode", "os", "maxmemory_policy", "tcp_port"),
     *("run_id", "process_id", "master_replid"),
 )
+PARAMETERS: Final = ("maxclients", "maxmemory")  # the usual alerts divide by these
+EMPTY_DATABASES_MAX: Final = 16  # a higher number has its series only while it has keys
 CALL_BOUNDS_US: Final = tuple((1024 << power) // 1000 for power in range(24))  # 1 us to 8.6 s, Redis's
 
 
@@ -78,9 +81,20 @@ def _metrics_text(
 ) -> Steps[str]:
     info: dict[str, str] = {}
     sections = yield from collect_lines(process, section_names(["everything"]))
+    if process.engine.cluster:
+        stored = [sections["keyspace"], sections["prefixes"]]
+        sections["keyspace"] = client_keyspace(stored, process.engine.database_layout)
     for lines in sections.values():
         info |= parse_fields(lines)
         yield
+
+    if info.get("grapevine_kind") == "router":
+        # Only clients are to take it for a primary. Alerts count the primaries and their replicas.
+        info["role"] = "router"
+        del info["connected_slaves"], info["master_repl_offset"]
+    else:
+        for number in range(min(process.config.integer("databases"), EMPTY_DATABASES_MAX)):
+            info.setdefault(f"db{number}", "keys=0,expires=0")
 
     out = Exposition()
     out.add("redis_up", 1, text="Always 1 while the process is running.")
@@ -94,6 +108,8 @@ def _metrics_text(
         "redis_instance_info", 1, text="Version, mode and role of this process, as labels.",
         **{name: info.get(name, "") for name in INSTANCE},
     )  # fmt: skip
+    for name in PARAMETERS:
+        out.add(f"redis_config_{name}", info[name])
 
     yield
     _add_link(out, info)
@@ -140,6 +156,10 @@ def _add_calls(out: Exposition, process: ProcessContext) -> Steps[None]:
     yield
     slow_log = process.slow_commands.slow_log
     out.add("redis_slowlog_length", len(slow_log), text="Entries in the slow log.")
+    newest = next(iter(slow_log.newest(1)), None)
+    out.add("redis_slowlog_last_id", 0 if newest is None else newest.id)
+    out.add("redis_last_slow_execution_duration_seconds", 0 if newest is None else newest.amount / 1e6)
+
     ticks_per_us = process.engine.ticks_per_us
     if not ticks_per_us:
         return
