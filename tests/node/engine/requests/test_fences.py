@@ -49,7 +49,7 @@ def test_a_fence_holds_for_the_rest_of_its_own_pipeline():
 @pytest.mark.parametrize("refused", ["SET k v", "FLUSHALL"])
 @pytest.mark.parametrize("line", ["PUBLISH news 1", "SPUBLISH news 1", "EVAL return 0", "FCALL f 1 other"])
 def test_nothing_may_publish_behind_a_refused_request_until_the_proxy_resumes(refused, line):
-    ours = Clocked()
+    ours = Clocked(hash_key=bytes(16))  # a random one would put two keys into one slot now and then
     ours.session.library_name = b"grapevine-router"
     ours.engine.read_only = True
     assert ours.feed(request(refused.encode().split())).startswith(b"-READONLY")
