@@ -5,6 +5,7 @@ Every primary has a replica, as have the peers, and all run on one core. Memcach
 
 import argparse
 import os
+import signal
 import sys
 import tempfile
 import time
@@ -135,7 +136,9 @@ class Servers:
 
     def _launch(self, program: str | None, port_option: str, *options: str) -> tuple[Endpoint, Endpoint]:
         """A cluster's port for plain clients, which `port_option` sets, and its first node."""
-        plain, router, _, _, node, *_ = free_ports(CLUSTER_PORTS)
+        ports = free_ports(CLUSTER_PORTS)
+        plain, router = ports[:2]
+        node = ports[4]  # the router may use the ports behind its own, and the other nodes those behind this
         directory = self._directory()
         words = [f"--port={node}", f"--router-port={router}", port_option.format(plain), *options]
         words += (f"--set={name}={value}" for name, value in SETTINGS.items())
@@ -293,7 +296,7 @@ def _cells(result: Result, prefix: str) -> str:
 
 
 def report(results: Sequence[Result]) -> Iterator[str]:
-    """The table, the figures for the targets, and what our servers have refused."""
+    """The table, the figures for the targets, and the refusals, except for commands that a peer lacks."""
     at_proxy = "".join(f" |{each:>8}{'beyond':>8}" for each in INTERFACES[1:])
     yield f"{'better peer, us':>62} |{NODE:>8}{at_proxy}"
     measured = [each for each in results if each.reference]
@@ -312,10 +315,15 @@ def report(results: Sequence[Result]) -> Iterator[str]:
 
     subjects: dict[tuple[str, str], dict[str, None]] = defaultdict(dict)
     for each in results:
-        for interface in each.refused.keys() & INTERFACES:
-            subjects[interface, each.refused[interface]][each.name.partition("/")[0]] = None
-    for (interface, error), names in sorted(subjects.items()):
-        yield f"{interface} refuses {' '.join(names)}: {error}"
+        for server, error in each.refused.items():
+            if server in INTERFACES or (server in PEERS and not _lacks_command(error)):
+                subjects[server, error][each.name.partition("/")[0]] = None
+    for (server, error), names in sorted(subjects.items()):
+        yield f"{server} refuses {' '.join(names)}: {error}"
+
+
+def _lacks_command(error: str) -> bool:
+    return error.startswith(("ERR unknown command", "ERR unknown subcommand"))
 
 
 def select(patterns: Sequence[str]) -> list[Row]:
@@ -356,6 +364,7 @@ def main(words: Sequence[str] | None = None) -> int:
         print(*(row.name for row in rows), sep="\n")
         return 0
 
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the servers are ended then, too
     results: list[Result] = []
     try:
         with _on_one_core(), ExitStack() as stack:

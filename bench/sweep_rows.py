@@ -140,12 +140,25 @@ def _surroundings(spec: CommandSpec, size: Size) -> list[bytes]:
     return []
 
 
+def _preparation(spec: CommandSpec, size: Size, key: bytes) -> list[bytes]:
+    """What a write needs beside its key's value, so that it changes something each time."""
+    match spec.name:
+        case "persist":
+            return [encode_command("EXPIRE", key, 600)]
+        case "hpersist":
+            fields = size.members[: size.repeats]
+            return [encode_command("HEXPIRE", key, 600, "FIELDS", len(fields), *fields)]
+        case "move":
+            return [encode_command("SELECT", 1), encode_command("DEL", key), encode_command("SELECT", 0)]
+    return []
+
+
 def _command_row(spec: CommandSpec, size: Size) -> Row:
     made = calls.make_calls(spec, 1, size=size, tag=TAG, suffix=SERIAL, node_id=REPLY)
     setup = made.model + _surroundings(spec, size)
     refill = []
     if "write" in spec.flags and made.keys:
-        refill = [encode_command("DEL", *made.keys), *made.copies]
+        refill = [encode_command("DEL", *made.keys), *made.copies, *_preparation(spec, size, made.keys[0])]
     else:
         setup += made.copies
 
@@ -186,6 +199,14 @@ def _other_commands() -> Iterator[Row]:
         yield _scene(f"{name}:loaded", f"{name} {calls.SCRIPT_SHA} 1 b", setup="SCRIPT LOAD return(1)")
     for name in ("fcall", "fcall_ro"):
         yield _scene(f"{name}:loaded", f"{name} x 1 b", setup=calls.FUNCTION_LOAD, undo="FUNCTION DELETE x")
+
+    yield _scene("hset:update", "HSET h f v", setup=f"HSET h f v {numbered('f# v', 100)}")
+    yield _scene("zadd:update", "ZADD z INCR 1 m", setup=f"ZADD z 0 m {numbered('# m#', 100)}")
+    yield _spread(_scene("flushdb:filled", f"MSET {numbered('{b}# v', 1_000)}", "FLUSHDB"))
+
+    sets = f"SADD {{b}}1 {numbered('m#', 1_000)}; SADD {{b}}2 {numbered('m#0', 1_000)}"
+    yield replace(_scene("sdiff:overlap", "SDIFF {b}1 {b}2", setup=sets), size=LARGE.name)
+    yield replace(_scene("zdiff:overlap", "ZDIFF 2 {b}1 {b}2", setup=sets), size=LARGE.name)
 
     yield _scene("info:server", "INFO server")
     yield _spread(_scene("info:memory", "INFO memory"))
@@ -290,6 +311,7 @@ def _libraries() -> Iterator[Row]:
 # --- memcached ----------------------------------------------------------------------------------------------
 
 # `K` stands for a key with a value, `NEW` for one without, and `DATA` for a value's length.
+# `cas` has a stale token, because each server chooses its own.
 _STORES: Final = "set K 0 0 DATA; add NEW 0 0 DATA; replace K 0 0 DATA; cas K 0 0 DATA 1; ms K DATA T60"
 _READS: Final = "get K; gets K; gat 60 K; gats 60 K; mg K v f t"
 _CHANGES: Final = "append K 0 0 DATA; prepend K 0 0 DATA; delete K; md K"
@@ -316,7 +338,7 @@ def _memcached_row(line: str, size: Size) -> Row:
     row = Row(
         f"memcached:{name}", [[_memcached_request(line, key, value)]], size=size.name, family="memcached"
     )
-    if "K" in line or "NEW" in line:
+    if not {"K", "NEW"}.isdisjoint(line.split()):
         return replace(row, refill=fill)
     return replace(row, is_spread=name in ("flush_all", "stats"))
 

@@ -107,7 +107,10 @@ CALLS: Final = {
     "acl|getuser": "default",
     "acl|setuser": "sweep on >secret ~* +@all",
     "auth": "sweep secret",
+    "bf.insert": "KEY ITEMS new",
     "bf.reserve": "NEW 0.01 100",
+    "bitfield": "KEY INCRBY u8 0 1",
+    "bitfield_ro": "KEY GET u8 0",
     "blmove": "KEY KEY LEFT LEFT 1",
     "blmpop": "1 1 KEY LEFT",
     "blpop": "KEY 1",
@@ -134,17 +137,21 @@ CALLS: Final = {
     "command|info": "get",
     "config|get": "maxmemory",
     "config|set": "slowlog-max-len 128",
+    "copy": "KEY NEW",
     "debug": "SLEEP 0",
+    "delifeq": "KEY 100",
     "eval": "return(1) 0",
     "eval_ro": "return(1) 0",
     "ft.aggregate": "x @x:{x}",
     "ft.aliasupdate": "y x",
     "ft.explain": "x @x:{x}",
     "ft.hybrid": "x SEARCH @x:{x} VSIM @v $v PARAMS 2 v xxxx",
+    "ft.mget": "x doc:0",
     "ft.search": "x @x:{x}",
     "function|restore": "LIBRARIES_DUMP",
     "geosearch": "KEY FROMMEMBER x BYRADIUS 50 km",
     "geosearchstore": "KEY KEY FROMMEMBER x BYRADIUS 50 km",
+    "getex": "KEY EX 600",
     "grapevine": "CLUSTER KEYSLOT x",
     "hello": "2",
     "json.arrappend": "KEY $.a 1",
@@ -164,14 +171,18 @@ CALLS: Final = {
     "json.toggle": "KEY $.b",
     "keys": "other:1*",
     "latency|latest": "",
+    "msetnx": "NEW x",
+    "pfadd": "KEY new",
     "pfdebug": "ENCODING KEY",
     "pfmerge": "KEY KEY KEY",
+    "renamenx": "KEY NEW",
     "restore": "NEW 0 STRING_DUMP",
     "restore-asking": "NEW 0 STRING_DUMP",
     "role": "",
     "script|debug": "NO",
     "script|load": "return(1)",
     "select": "0",
+    "setnx": "NEW x",
     "slowlog|get": "",
     "slowlog|len": "",
     "sort": "KEY ALPHA",
@@ -206,7 +217,7 @@ CALLS: Final = {
     "zrange": "KEY 0 -1",
     "zrangebylex": "KEY - +",
     "zrangestore": "KEY KEY 0 -1",
-    "zremrangebylex": "KEY [a [z",
+    "zremrangebylex": "KEY - +",
     "zrevrangebylex": "KEY + -",
 }
 _IDS: Final = " ".join(f"{number}-1" for number in range(1, 101))
@@ -214,6 +225,8 @@ _NUMBERS: Final = numbered("#", 100)
 _TEXT: Final = LARGE.text
 # The same for the sizes beyond SMALL, where the syntax or CALLS would give a small call or a wrong one.
 LARGE_CALLS: Final = {
+    "bf.add": "KEY new",
+    "bf.insert": "KEY ITEMS " + numbered("new#", 100),
     "bitcount": "KEY",
     "bitfield": "KEY " + numbered("INCRBY u8 1#0 1", 100),
     "bitfield_ro": "KEY " + numbered("GET u8 1#0", 100),
@@ -222,6 +235,7 @@ LARGE_CALLS: Final = {
     "command|docs": "",
     "command|info": "",
     "config|get": "*",
+    "delifeq": f"KEY {_TEXT}",
     "echo": _TEXT,
     "eval": f"return(ARGV) 0 {_NUMBERS}",
     "eval_ro": f"return(ARGV) 0 {_NUMBERS}",
@@ -244,10 +258,13 @@ LARGE_CALLS: Final = {
     "lrem": "KEY 0 m500",
     "lset": "KEY 500 y",
     "ltrim": "KEY 100 -100",
+    "msetnx": numbered("NEW x", 100),
+    "pfadd": "KEY " + numbered("new#", 100),
     "ping": _TEXT,
     "publish": f"x {_TEXT}",
     "rpop": "KEY 100",
     "scan": "0 COUNT 1000",
+    "setnx": f"NEW {_TEXT}",
     "sort": "KEY ALPHA LIMIT 0 10",
     "spop": "KEY 100",
     "spublish": f"x {_TEXT}",
@@ -272,6 +289,8 @@ LARGE_CALLS: Final = {
 # By the argument's name. A large range is the whole value.
 _WORDS: Final = {"cursor": b"0"}
 _LARGE_WORDS: Final = {**_WORDS, "start": b"0", "stop": b"-1", "end": b"-1", "min": b"-inf", "max": b"+inf"}
+# These get members that the value lacks.
+INSERTING: Final = ("sadd", "hset", "hmset", "hsetnx", "hsetex", "zadd", "geoadd", "bf.add", "bf.madd")
 _DUMPS: Final = {
     "STRING_DUMP": bytes.fromhex("0001780c00e9f6b29f47c2d699"),
     "LIBRARIES_DUMP": bytes.fromhex("0c0096ed6880f5553c93"),
@@ -448,7 +467,8 @@ def _from_syntax(spec: CommandSpec, size: Size, new_key: Callable[[], bytes]) ->
         if argument.name in ("numkeys", "numfields", "numtags"):
             return b"%d" % (key_count if argument.name == "numkeys" else size.repeats)
         if argument.name in ("member", "field", "element", "item"):
-            return next(members[argument.name]).encode()
+            member = next(members[argument.name])
+            return (_absent(member) if spec.name in INSERTING else member).encode()
         if size is SMALL:
             return _WORDS.get(argument.name) or plain_word(argument)
 
@@ -457,6 +477,13 @@ def _from_syntax(spec: CommandSpec, size: Size, new_key: Callable[[], bytes]) ->
         return _LARGE_WORDS.get(argument.name) or plain_word(argument)
 
     return sample(spec, word, repeats=repeats)
+
+
+def _absent(member: str) -> str:
+    """A member that no Size has. An integer stays one, and sorts before all that are there."""
+    if member.removeprefix("-").isdecimal():
+        return str(-2 - abs(int(member)))
+    return f"new-{member}"
 
 
 def _lines_of(spec: CommandSpec, size: Size) -> list[list[str]] | None:

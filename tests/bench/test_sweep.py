@@ -1,22 +1,26 @@
 """`grapevine bench sweep` has a row for every command, and the servers accept its rows."""
 
 import json
+import re
 import sys
 from pathlib import Path
 
 import pytest
 
 from bench import sweep
-from bench.harness.calls import left_out
+from bench.harness.calls import INSERTING, ROUNDS, left_out
 from bench.harness.samples import rows
 from bench.sweep import Result
-from bench.sweep_rows import all_rows, plain_gets
+from bench.sweep_rows import all_rows, clearing, plain_gets, with_serial
+from tests.support.oracle import Ours
 from tests.support.peers import SYSTEM, needs
 
 REFUSED_WHEN_SPREAD = {
     *("client|prefix", "move", "swapdb"),
     *("cluster|failover-log", "cluster|getslotmigrations", "cluster|slot-stats"),
 }
+# They are writes only with an option. A vector has no attributes until it is given some.
+MAY_BE_IDLE = {"georadius", "georadiusbymember", "hgetex", "pfdebug", "sort", "vgetattr"}
 
 
 def measured(directory: Path, *words: str) -> dict[str, Result]:
@@ -38,6 +42,32 @@ def test_every_command_has_rows_or_a_reason():
         for load in ("alone", "pipelined")
     }
     assert wanted <= set(names)
+
+
+@pytest.mark.slow
+def test_no_row_with_a_key_times_an_error_a_miss_or_an_idle_write():
+    specs = {spec.name: spec for spec in rows() if spec.key_specs and not left_out(spec)}
+    ours = Ours()
+    idle = set()
+    for row in all_rows():
+        if row.subject not in specs or row.subject in ROUNDS or (row.family, row.load) != ("redis", "alone"):
+            continue
+
+        ours.feed(b"".join([*clearing(row.family), *row.setup]))
+        [trip] = row.trips
+        for _ in range(2):  # a write must work again after its refill
+            ours.feed(b"".join(with_serial(row.refill, 0)))
+            changes_before = ours.engine.keyspace.changes
+            reply = ours.feed(b"".join(with_serial(trip, 0) if row.refill else trip))
+
+        assert not reply.startswith(b"-"), (row.name, reply)
+        is_idle = "write" in specs[row.subject].flags and ours.engine.keyspace.changes == changes_before
+        if is_idle or reply in (b"$-1\r\n", b"*-1\r\n", b"*1\r\n$-1\r\n"):
+            idle.add(row.subject)
+        if row.subject in INSERTING and reply != b"+OK\r\n":
+            assert re.search(rb":[1-9]", reply), row.name
+
+    assert idle == MAY_BE_IDLE
 
 
 @pytest.mark.slow
