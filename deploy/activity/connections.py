@@ -11,6 +11,7 @@ from node.network.overflow import MEMBER_COMMANDS
 from node.recorders.closed_clients import NAME_BYTES_MAX
 
 _OWN_NAMES: Final = (POLL_NAME, ROUTER_NAME, b"grapevine-messages")
+_OWN_COMMANDS: Final = MEMBER_COMMANDS | {"grapevine"}  # members keep their connections after asking with it
 
 
 class Client(NamedTuple):
@@ -60,7 +61,7 @@ def _is_application(fields: Mapping[bytes, bytes]) -> bool:
         bool(fields.get(b"laddr") or fields.get(b"relay-port"))  # the member itself has opened the others
         and set(b"MS").isdisjoint(fields.get(b"flags", b""))
         and fields.get(b"name") not in _OWN_NAMES
-        and fields.get(b"cmd", b"").decode("latin-1") not in MEMBER_COMMANDS
+        and fields.get(b"cmd", b"").decode("latin-1") not in _OWN_COMMANDS
     )
 
 

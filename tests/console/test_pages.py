@@ -94,8 +94,9 @@ def test_reading_changes_nothing_and_changes_need_the_token(page: Page) -> None:
     stranger.ask("survey", {}, status=403)
     rebound = Page(page.url, host="evil.example")
     assert "address" in rebound.ask("state", status=403)["error"]
-    with pytest.raises(urllib.error.HTTPError, match="405"):
+    with pytest.raises(urllib.error.HTTPError, match="405") as refusal:
         urllib.request.urlopen(f"{page.url}/console/act", timeout=30)
+    refusal.value.close()
     assert page.ask("run", {"line": '"'}, status=409)["error"]
 
 
