@@ -86,7 +86,7 @@ site: ## build the documentation as a searchable site in build/site
 ## Check a release
 
 # It needs root and the tools of every target that it runs: see docs/internals/testing.md.
-release-check: ## run every test with fixed seeds, in parts that resume (ARGS=--list: the parts; ARGS="long timed": some)
+release-check: ## run the core of all tests, and the other parts that are due (ARGS=--list: what is due; ARGS=core)
 	$(PREPARE) test
 	$(if $(filter --list,$(ARGS)),,@sh tests/build_released.sh >/dev/null || echo "grapevine: the tests of upgrades will fail")
 	@exec $(BIN)/python -m tests.nightly release $(ARGS)

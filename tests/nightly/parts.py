@@ -6,6 +6,7 @@ from dataclasses import replace
 from chaos.lifecycle.events import OPERATIONS, WALKS
 from tests.frameworks.servers import MODES
 from tests.nightly.steps import (
+    ALL_TESTS,
     FAILED_SEEDS,
     GRAPEVINE,
     LAST_RELEASE,
@@ -27,6 +28,14 @@ IN_THE_GATE = Pytest("gate", "test", f"gate or not (extended or long or {TIMED})
 _DOCUMENTS_AND_CI = ("docs", "*.md", ".ci", ".github")
 _RECIPES = ("README.md", "docs/start", "docs/operate")  # tests run their commands word for word
 
+# The folders whose change makes a part outside the core due.
+_DATA = ("node/engine", "node/commands", "node/replication", "node/persistence")
+_SERVING = ("router", "node/commands", "node/cluster", "node/engine/proxy")
+_OPERATING = ("deploy/local", "deploy/operations", "deploy/backups", "node/slots", "node/backups")
+_PODS = ("deploy/kubernetes", "deploy/helm", "deploy/Containerfile", "manage/kubernetes")
+_BUILD = ("engine_build", "setup.py", "pyproject.toml", "constraints.txt", "Makefile", "deploy/prepare.sh")
+_CLUSTER = ("node", "router", "gossip", *_OPERATING)
+
 # pytest finds these files only by their names.
 _API_SEQUENCES = "tests/manage/sequences/long_runs.py"
 _ENABLE_CLUSTER = "tests/cluster/walk_enable_cluster.py"
@@ -45,21 +54,33 @@ def nightly_parts(seed: int) -> list[Part]:
 def _parts(seed: int) -> list[Part]:
     return [
         _part("reach", 1, _reach()),
-        _part("gate", 15, Command("gate", ".ci/run", follows_tests=True, reads=_DOCUMENTS_AND_CI)),
+        _part("gate", 15, Command("gate", ".ci/run", reads=_DOCUMENTS_AND_CI, tests=ALL_TESTS)),
         _part("failed-seeds", 20, *_failed_seeds()),
         *_tests_beyond_the_gate(),
         *_random_runs(seed),
+        _part("partitions", 15, Pytest("partitions", "partitions", "partitions", ("tests/partitions",))),
+        # The core ends here.
+        *_long_tests(),
+        *_due_with(_DATA, _growth(seed)),
         *_surroundings(),
-        *_frameworks(),
+        *_due_with(_SERVING, *_frameworks()),
         *_other_systems(),
-        *_kubernetes(),
-        *_interruptions(seed),
+        *_due_with(_PODS, *_kubernetes()),
+        *_due_with(_OPERATING, *_interruptions(seed)),
         _searching_tests(seed),  # last, because it takes the remaining time
     ]
 
 
 def _part(name: str, minutes: int, *steps: Step) -> Part:
     return Part(name, minutes, [steps])
+
+
+def _due_with(folders: tuple[str, ...], *parts: Part) -> list[Part]:
+    """These parts outside the core: only a change in `folders`, or in their own tests, makes them due."""
+    return [
+        replace(part, lanes=[[replace(step, folders=folders) for step in lane] for lane in part.lanes])
+        for part in parts
+    ]
 
 
 def _shares(step: Pytest, count: int, minutes: int) -> list[Part]:
@@ -73,13 +94,13 @@ def _reach() -> Command:
     markers = " or ".join(["slow", "not slow", *ON_REQUEST])
     files = f"python_files=test_*.py {_API_SEQUENCES} {_ENABLE_CLUSTER}"
     options = ["--collect-only", "-qq", "--strict-skips", "-p", "tests.nightly.reach", "-o", files]
-    return Command("reach", make("console", *options, "-m", markers, "tests"), follows_tests=True)
+    return Command("reach", make("console", *options, "-m", markers, "tests"), tests=ALL_TESTS)
 
 
 def _failed_seeds() -> list[Step]:
     lines = dict.fromkeys(map(str.strip, (ROOT / FAILED_SEEDS).read_text().splitlines()))
     return [
-        Command(f"seed-{zlib.crc32(line.encode()):08x}", line, follows_tests="tests/" in line)
+        Command(f"seed-{zlib.crc32(line.encode()):08x}", line, tests=ALL_TESTS if "tests/" in line else ())
         for line in lines
         if line and not line.startswith("#")
     ]
@@ -90,7 +111,6 @@ def _tests_beyond_the_gate() -> list[Part]:
     own_kernel = make("long", "-q", "--strict-skips", cuts)
     return [
         _part("extended", 20, Pytest("extended", "long", f"extended and not (gate or long or {TIMED})")),
-        *_shares(Pytest("long", "long", f"long and not ({TIMED})"), count=4, minutes=20),
         _part(
             "timed",
             15,
@@ -106,7 +126,32 @@ def _tests_beyond_the_gate() -> list[Part]:
     ]
 
 
-def _random_runs(seed: int) -> list[Part]:
+def _long_tests() -> list[Part]:
+    """A step for each folder of tests, which follows the folders that it tests."""
+
+    def room(name: str, folders: tuple[str, ...], *paths: str) -> Pytest:
+        markers = f"long and not ({TIMED})"
+        return Pytest(f"long-{name}", "long", markers, paths or (f"tests/{name}",), folders=folders)
+
+    rest = ("console", "engine_build", "examples", "frameworks", "kubernetes", "test_packages.py")
+    return [
+        *_shares(replace(room("cluster", _CLUSTER), name="long"), count=3, minutes=20),
+        _part(
+            "long-4", 15, room("node", ("node",), "tests/node", "tests/kernels"), room("gossip", ("gossip",))
+        ),
+        _part(
+            "long-5",
+            20,
+            room("deploy", ("deploy", "client")),
+            room("chaos", ("chaos", "gossip")),
+            room("bench", ("bench",)),
+            room("manage", ("manage",)),
+            room("rest", ("console", "examples", *_PODS, *_BUILD), *(f"tests/{each}" for each in rest)),
+        ),
+    ]
+
+
+def _growth(seed: int) -> Part:
     things = ("keys,blocked,watching", "keys-elsewhere,subscribed,databases", "idle,tracking", "shards")
     sweep = f".venv/bin/python -m tests.nightly.growth --seed {seed}"
     growth = [
@@ -115,6 +160,10 @@ def _random_runs(seed: int) -> list[Part]:
         )
         for each in things
     ]
+    return _part("growth", 20, *growth)
+
+
+def _random_runs(seed: int) -> list[Part]:
     lifecycle = f"{GRAPEVINE} chaos lifecycle --seed {seed} --shrink-minutes 0"
     scripts = [Command(who, f"{lifecycle} --{who} --minutes 5", Run.BOTH) for who in ("owner", "operator")]
 
@@ -122,7 +171,6 @@ def _random_runs(seed: int) -> list[Part]:
         # The lifecycle test mostly waits, and has ports of its own.
         Part("random", 20, [_lifecycle_runs(seed), _searches_on_one_core(seed)]),
         _part("scripts", 12, *scripts),
-        _part("growth", 20, *growth),
     ]
 
 
@@ -174,17 +222,19 @@ def _surroundings() -> list[Part]:
         Pytest(f"machines-{at}", "machines", "machines", ("tests/machines",), keyword=keyword, reads=_RECIPES)
         for at, keyword in enumerate(keywords, 1)
     ]
+    console = _part("console", 10, Pytest("console", "console", "browser", ("tests/console",)))
+    clients = _part(
+        "clients",
+        20,
+        Pytest("postgresql", "long", "postgresql", ("tests/examples",)),
+        Pytest("aws-clients", "awsclients", "aws_clients", ("tests/manage/clients",)),
+        Pytest("api-sequences", "sequences", "", (_API_SEQUENCES,)),
+    )
+
     return [
-        _part("partitions", 15, Pytest("partitions", "partitions", "partitions", ("tests/partitions",))),
-        *(_part(step.name, 20, step) for step in machines),
-        _part("console", 10, Pytest("console", "console", "browser", ("tests/console",))),
-        _part(
-            "clients",
-            20,
-            Pytest("postgresql", "long", "postgresql", ("tests/examples",)),
-            Pytest("aws-clients", "awsclients", "aws_clients", ("tests/manage/clients",)),
-            Pytest("api-sequences", "sequences", "", (_API_SEQUENCES,)),
-        ),
+        *_due_with(("deploy/machines",), *(_part(step.name, 20, step) for step in machines)),
+        *_due_with(("console",), console),
+        *_due_with(("manage", "examples"), clients),
     ]
 
 
@@ -207,20 +257,20 @@ def _frameworks() -> list[Part]:
 def _other_systems() -> list[Part]:
     """Each may have to compile the engine."""
     readme = ("tests/systems/test_readme.py",)
-    steps: list[Step] = [
-        *(
-            Pytest(name, "systems", "systems", readme, keyword=name, reads=_RECIPES)
-            for name in ("debian-12", "debian-13")
-        ),
-        Pytest("arm64", "arm64", "systems", ("tests/systems/test_arm64.py",)),
-        Pytest("image", "kubernetes", "kubernetes", ("tests/kubernetes/test_image.py",), reads=_RECIPES),
-        Command("peer-versions", make("peerversions"), follows_tests=True),
+    debians = [
+        _part(name, 20, Pytest(name, "systems", "systems", readme, keyword=name, reads=("README.md",)))
+        for name in ("debian-12", "debian-13")
     ]
+    arm64 = Pytest("arm64", "arm64", "systems", ("tests/systems/test_arm64.py",))
+    image = Pytest("image", "kubernetes", "kubernetes", ("tests/kubernetes/test_image.py",), reads=_RECIPES)
+    peers = Command("peer-versions", make("peerversions"), reads=("tests/peer_versions.py",))
     lowest = Command("lowest", make("lowest"), reads=("tests/lowest_versions.py",))
     wheel = Command("wheel-check", make("wheel-check"), reads=("tests/wheel_check.py",))
+
     return [
-        *(_part(step.name, 20, step) for step in steps),
-        _part("python", 20, lowest, wheel),
+        *_due_with(_BUILD, *debians, _part("python", 20, lowest, wheel)),
+        *_due_with(_DATA, _part("arm64", 20, arm64), _part("peer-versions", 20, peers)),
+        *_due_with(_PODS, _part("image", 20, image)),
     ]
 
 

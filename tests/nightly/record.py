@@ -1,70 +1,65 @@
-"""What the release check remembers: how each step ended, on which code, and how long it took."""
+"""What the release check remembers of each step, and why a step is due."""
 
 import hashlib
 import json
 import subprocess
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from tests.nightly.steps import Part, Step
 
+RELEASES_MAX = 3  # a pass lasts so many releases, because a step also runs code outside its folders
 _PRODUCT = (":!tests", ":!docs", ":!*.md", ":!.github", ":!.ci")
 
 
-@dataclass(frozen=True)
-class Code:
-    """A checkout's commit, and digests of its files, committed or not."""
-
-    commit: str
-    product: str
-    tests: str
-
-
-def read_code(root: Path) -> Code:
-    """The code in the git checkout at `root`, as it is now."""
-    commit = _git(root, "describe", "--always", "--dirty").strip()
-    return Code(commit, _digest(root, *_PRODUCT), _digest(root, "tests"))
+def describe_commit(root: Path) -> str:
+    """The commit of the git checkout at `root`, with a mark if files differ from it."""
+    return _git(root, "describe", "--always", "--dirty").strip()
 
 
 def _git(root: Path, *words: str) -> str:
     return subprocess.check_output(["git", *words], cwd=root, text=True)
 
 
-def _digest(root: Path, *paths: str) -> str:
-    names = _git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *paths)
-    total = hashlib.sha256()
-    for name in sorted(names.split("\0")):
-        if (root / name).is_file():
-            total.update(f"{name}\0".encode() + (root / name).read_bytes())
-    return total.hexdigest()[:8]
-
-
 @dataclass
 class Entry:
-    """A step's tries since it last began afresh. `commits` has one for each digest of the product."""
+    """A step's tries since it last began afresh.
+
+    Attributes:
+        code: a digest of its folders and of what it reads. With another, it begins afresh.
+        release: the number of versions in the changelog when it began.
+        tests: a digest of its tests. With another, only the changed test files run again.
+    """
 
     line: str
-    reads: str = ""  # a digest of the step's own files
+    code: str
+    release: int
+    commit: str = ""
+    tests: str = ""
     verdict: str = "not run"
     took_s: float = 0
     failures: int = 0
-    tests: str = ""
-    commits: dict[str, str] = field(default_factory=dict)
 
 
 class Record:
-    """A file for each step in `directory`. With `keeps_older`, a pass on other product code counts too."""
+    """A file for each step in `directory`, for the git checkout at `root`."""
 
-    def __init__(self, directory: Path, root: Path, keeps_older: bool = False) -> None:
+    def __init__(self, directory: Path, root: Path) -> None:
         self._directory = directory
         self._root = root
-        self._keeps_older = keeps_older
-        self.code = read_code(root)
+        self._digests: dict[tuple[str, ...], str] = {}
 
-    def has_passed(self, step: Step) -> bool:
+    def why_due(self, step: Step) -> str:
+        """Empty if the step has passed, and that still counts."""
         entry = self._read(step)
-        has_new_tests = step.follows_tests and entry.tests != self.code.tests
-        return entry.verdict == "passed" and self._counts(entry) and not has_new_tests
+        if entry is None:
+            return "never run"
+        if reason := self._why_outdated(step, entry):
+            return reason
+
+        if entry.verdict != "passed":
+            return "FAILED" if entry.verdict == "FAILED" else "unfinished"
+        return "" if entry.tests == self._digest(step.tests) else "its tests changed"
 
     def forget(self, step: Step) -> None:
         for suffix in ("json", "passed"):
@@ -72,49 +67,70 @@ class Record:
 
     def begin(self, step: Step) -> None:
         """Notes the code first, so that even a killed step can be resumed."""
-        self.code = read_code(self._root)
-        if not self._counts(self._read(step)):
-            self.forget(step)
-
+        self._digests.clear()
         entry = self._read(step)
-        entry.verdict, entry.tests = "begun", self.code.tests
-        entry.commits.setdefault(self.code.product, self.code.commit)
+        if entry is None or self._why_outdated(step, entry):
+            self.forget(step)
+            entry = Entry(step.line, self._code(step), self._release())
+
+        entry.verdict = "begun"
+        entry.commit = describe_commit(self._root)
+        entry.tests = self._digest(step.tests)
         self._write(step, entry)
 
     def end(self, step: Step, verdict: str, took_s: float) -> None:
+        self._digests.clear()  # a file that was edited meanwhile makes the step due again
         entry = self._read(step)
+        assert entry is not None, step.name
+
         entry.verdict = verdict
         entry.took_s += took_s
-        entry.failures += verdict == "FAILED"
+        if verdict == "FAILED":
+            entry.failures += 1
         self._write(step, entry)
 
     def describe(self, part: Part) -> str:
         """The part's row in the table of `--list`."""
-        entries = [self._read(step) for step in part.steps]
-        verdicts = {entry.verdict for entry in entries}
-        start = f"{part.name:20}{part.minutes:4} min  "
-        if verdicts == {"not run"}:
-            return f"{start}not run"
+        reasons = dict.fromkeys(filter(None, map(self.why_due, part.steps)))
+        state = f"due: {', '.join(reasons)}" if reasons else "passed"
+        row = f"{part.name:20}{'core' if part.is_core else '':5}{part.minutes:3} min  {state}"
 
-        if verdicts == {"passed"}:
-            state = "passed" if all(map(self.has_passed, part.steps)) else "outdated"
-        else:
-            state = "FAILED" if "FAILED" in verdicts else "unfinished"
+        if entries := [*filter(None, map(self._read, part.steps))]:
+            commits = ", ".join(dict.fromkeys(entry.commit for entry in entries))
+            row += f"; took {sum(entry.took_s for entry in entries):.0f} s at {commits}"
+        if failures := sum(entry.failures for entry in entries):
+            row += f"; failed tries: {failures}"
+        return row
 
-        commits = {product: commit for entry in entries for product, commit in entry.commits.items()}
-        code = ", ".join(f"{product} ({commit})" for product, commit in commits.items())
-        row = f"{start}{state:11}{sum(entry.took_s for entry in entries):5.0f} s  product {code}"
-        failures = sum(entry.failures for entry in entries)
-        return f"{row}; failed tries: {failures}" if failures else row
+    def _why_outdated(self, step: Step, entry: Entry) -> str:
+        if entry.line != step.line:
+            return "its command changed"
+        if entry.code != self._code(step):
+            return "its folders changed" if step.folders else "the product changed"
+        if self._release() - entry.release >= RELEASES_MAX:
+            return f"{RELEASES_MAX} releases ago"
+        return ""
 
-    def _counts(self, entry: Entry) -> bool:
-        return bool(entry.commits) and (self._keeps_older or set(entry.commits) == {self.code.product})
+    def _code(self, step: Step) -> str:
+        return self._digest(step.folders or _PRODUCT) + self._digest(step.reads)
 
-    def _read(self, step: Step) -> Entry:
+    def _release(self) -> int:
+        return (self._root / "CHANGELOG.md").read_text().count("\n## ")
+
+    def _digest(self, paths: tuple[str, ...]) -> str:
+        """Of these files as they are now, committed or not."""
+        if paths and paths not in self._digests:
+            listed = _git(self._root, "ls-files", "-zco", "--exclude-standard", "--", *paths)
+            total = hashlib.sha256()
+            for name in sorted(listed.split("\0")):
+                if (self._root / name).is_file():
+                    total.update(f"{name}\0".encode() + (self._root / name).read_bytes())
+            self._digests[paths] = total.hexdigest()[:8]
+        return self._digests.get(paths, "")
+
+    def _read(self, step: Step) -> Entry | None:
         file = self._directory / f"{step.name}.json"
-        entry = Entry(**json.loads(file.read_text())) if file.exists() else None
-        reads = _digest(self._root, *step.reads) if step.reads else ""
-        return entry if entry and (entry.line, entry.reads) == (step.line, reads) else Entry(step.line, reads)
+        return Entry(**json.loads(file.read_text())) if file.exists() else None
 
     def _write(self, step: Step, entry: Entry) -> None:
         draft = self._directory / f"{step.name}.new"

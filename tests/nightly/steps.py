@@ -20,6 +20,7 @@ LAST_TEST_S = 150  # what a test that begins just before a time limit usually ne
 SEARCH_MIN_S = 60  # for a step with a time limit, if the earlier steps have used up the time
 HUNG_S = 3600  # three times what a part should take
 FAILED_SEEDS = "tests/nightly/failed_seeds.txt"
+ALL_TESTS = ("tests",)
 
 LAST_RELEASE = (ROOT / "tests/last_release.txt").read_text().split()[0]
 # A test with one of these markers runs only if -m names it.
@@ -69,16 +70,18 @@ class Command:
     """A step that is one shell command.
 
     Attributes:
-        follows_tests: a change in tests/ outdates its pass.
-        reads: the files or folders beside the product whose change makes it begin afresh.
+        folders: the part of the product whose change makes it begin afresh. Empty: the whole product.
+        reads: the files or folders beside the product whose change does the same.
+        tests: those whose change only makes it due.
         is_repeatable: the seed decides what it finds, so a failure belongs in the file of failed seeds.
     """
 
     name: str
     line: str
     runs: Run = Run.RELEASE
-    follows_tests: bool = False
+    folders: tuple[str, ...] = ()
     reads: tuple[str, ...] = ()
+    tests: tuple[str, ...] = ()
     is_repeatable: bool = True
 
     def command(self, log: Path, left_s: float) -> str:
@@ -104,7 +107,7 @@ class Pytest:
         keyword: pytest's -k, with words of the tests' ids.
         share: only this share of the files, such as 2/3.
         time_share: the part of the remaining time in which tests may begin, up to 1. None: all tests run.
-        is_repeatable, reads: as in `Command`.
+        is_repeatable, folders, reads: as in `Command`.
     """
 
     name: str
@@ -118,9 +121,12 @@ class Pytest:
     options: tuple[str, ...] = ()
     time_share: float | None = None
     is_repeatable: bool = True
+    folders: tuple[str, ...] = ()
     reads: tuple[str, ...] = ()
 
-    follows_tests = True
+    @property
+    def tests(self) -> tuple[str, ...]:
+        return self.paths or ALL_TESTS
 
     @property
     def line(self) -> str:
@@ -186,6 +192,11 @@ class Part:
     @property
     def steps(self) -> list[Step]:
         return [step for lane in self.lanes for step in lane]
+
+    @property
+    def is_core(self) -> bool:
+        """Whether any change of the product makes it due."""
+        return not any(step.folders for step in self.steps)
 
 
 def only(parts: Sequence[Part], is_wanted: Callable[[Step], bool]) -> list[Part]:

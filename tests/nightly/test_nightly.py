@@ -17,9 +17,10 @@ from tests.nightly.__main__ import choose
 from tests.nightly.growth import Finding, findings_in
 from tests.nightly.parts import IN_THE_GATE, nightly_parts, release_parts
 from tests.nightly.reach import gaps
-from tests.nightly.record import Record
+from tests.nightly.record import RELEASES_MAX, Record
 from tests.nightly.runner import Runner
 from tests.nightly.steps import (
+    ALL_TESTS,
     FAILED_SEEDS,
     GRAPEVINE,
     HUNG_S,
@@ -80,6 +81,7 @@ async def run_steps(directory, *steps, record=None):
 def logs(checkout):
     """Makes the checkout a repository, and returns its directory for the record."""
     (checkout / "tests").mkdir()
+    (checkout / "CHANGELOG.md").write_text("# Changelog\n")
     (checkout / ".gitignore").write_text("build\n__pycache__\n")
     git = "git init -q && git -c user.name=t -c user.email=t commit -q --allow-empty -m first"
     subprocess.run(git, shell=True, cwd=checkout, check=True)
@@ -93,7 +95,7 @@ def steps_of(parts):
 def test_each_test_has_one_step_in_the_release_check_and_each_seeded_one_at_night():
     def count(steps, markers):
         plain = [step for step in steps if isinstance(step, Pytest) and step.target != "jitter"]
-        return sum(step.selects("tests/test_a.py::test", markers) for step in plain)
+        return sum(step.selects("tests/node/test_a.py::test", markers) for step in plain)
 
     left_out = re.search(r"^LONG := (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1]
     assert IN_THE_GATE.markers == f"gate or not ({left_out})"
@@ -132,38 +134,52 @@ def test_parts_and_steps_are_chosen_by_name():
         choose(release_parts(), [], without=["debain"])
 
 
-async def test_a_pass_holds_for_one_command_and_one_product_code(checkout, logs):
-    good, bad, gate = (
-        Command("good", "true"),
-        Command("bad", "false"),
-        Command("gate", "true", follows_tests=True),
+def test_the_core_is_short_and_comes_first():
+    parts = release_parts()
+    core = choose(parts, ["core"], without=[])
+
+    assert [part.name for part in core] == [part.name for part in parts[: len(core)]]
+    assert {"gate", "random", "partitions"} < {part.name for part in core}
+    assert sum(part.minutes for part in core) <= 150
+
+
+async def test_a_step_is_due_when_what_it_follows_has_changed(checkout, logs):
+    steps = [
+        Command("core", "true"),
+        Command("bad", "false", folders=("none",)),
+        Command("gate", "true", tests=ALL_TESTS),
+        Command("recipe", "true", folders=("deploy",), reads=("README.md",)),
+        Command("console", "true", folders=("console",)),
+    ]
+    await run_steps(logs, *steps, record=Record(logs, checkout))
+
+    def due_after(path, text=""):
+        (checkout / path).parent.mkdir(exist_ok=True)
+        (checkout / path).write_text(text)
+        record = Record(logs, checkout)
+        return {step.name: reason for step in steps if (reason := record.why_due(step))}
+
+    due = {"bad": "FAILED"}
+    assert due_after("docs/page.md") == due
+    due["gate"] = "its tests changed"
+    assert due_after("tests/test_new.py") == due
+    due["recipe"] = "its folders changed"
+    assert due_after("README.md") == due
+    due["core"] = due["gate"] = "the product changed"
+    assert due_after("node/server.py") == due
+    assert due_after("CHANGELOG.md", "\n## 1" * (RELEASES_MAX - 1)) == due
+    assert due_after("CHANGELOG.md", "\n## 1" * RELEASES_MAX)["console"] == "3 releases ago"
+    assert due_after("console/page.js")["console"] == "its folders changed"
+
+    record = Record(logs, checkout)
+    assert record.why_due(Command("new", "true")) == "never run"
+    assert record.why_due(Command("core", "true again")) == "its command changed"
+
+
+def test_the_files_that_steps_follow_exist():
+    assert all(
+        any(ROOT.glob(path)) for step in steps_of(release_parts()) for path in step.reads + step.folders
     )
-    await run_steps(logs, good, bad, gate, record=Record(logs, checkout))
-
-    def passed(**options):
-        steps = [good, bad, gate, Command("good", "true again")]
-        return list(filter(Record(logs, checkout, **options).has_passed, steps))
-
-    (checkout / "README.md").touch()
-    assert passed() == [good, gate]
-    (checkout / "tests/test_new.py").touch()
-    assert passed() == [good]
-    (checkout / "product.py").touch()
-    assert passed() == []
-    assert passed(keeps_older=True) == [good]
-
-
-async def test_a_change_of_the_files_that_a_step_reads_outdates_its_pass(checkout, logs):
-    step = Command("recipe", "true", reads=("README.md",))
-    await run_steps(logs, step, record=Record(logs, checkout))
-    assert Record(logs, checkout).has_passed(step)
-
-    (checkout / "README.md").write_text("make down")
-    assert not Record(logs, checkout, keeps_older=True).has_passed(step)
-
-
-def test_the_files_that_steps_read_exist():
-    assert all(any(ROOT.glob(path)) for step in steps_of(release_parts()) for path in step.reads)
 
 
 @pytest.mark.extended
