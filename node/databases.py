@@ -197,8 +197,9 @@ def bytes_by_database(engine: Engine) -> dict[int, int]:
 
 def prefix_fields(engine: Engine) -> Iterator[tuple[str, object]]:
     """The section `prefixes` of INFO, from which a proxy tells the whole databases from database 0."""
-    for number, each in _wholes(engine).items() if not is_halted() else ():
-        average_ttl_ms = whole_average_ttl_ms(engine.keyspace, number) if each.expires else 0
+    wholes = {} if is_halted() else _wholes(engine)
+    for number, each in wholes.items():
+        average_ttl_ms = whole_average_ttl_ms(engine.keyspace, number, len(wholes)) if each.expires else 0
         figures = f"keys={each.keys},expires={each.expires},avg_ttl={average_ttl_ms}"
         yield f"prefix_db{number}", f"{figures},subexpiry={each.expiring_hashes}"
 

@@ -36,7 +36,7 @@ type SectionTexts = dict[str, bytes]  # the lines of each section, by its name
 type Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a request to the primary of a slot
 
 WAIT_S: Final = 0.2
-WHOLE_REPORT_LASTS_S: Final = 0.1
+WHOLE_REPORT_LASTS_S: Final = 10.0  # longer than most polls of one section, which then stay cheap
 FORMER_PRIMARIES_MAX: Final = 1_000
 OF_PRIMARIES: Final = ("persistence", "search", "tiering", "compression")  # about things that a router lacks
 SUMMED_SECTIONS: Final = frozenset(

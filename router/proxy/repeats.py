@@ -87,7 +87,7 @@ def footprint_of(words: Words) -> Footprint:
 def footprint_of_request(request: bytes) -> Footprint:
     """The footprint of an encoded command or transaction, with or without CLIENT CACHING ahead of it."""
     commands = list(islice(commands_of(request), JUDGED_COUNT_MAX + 1))
-    if len(commands) > JUDGED_COUNT_MAX:  # it was sent behind no other request
+    if len(commands) > JUDGED_COUNT_MAX:  # no other request was under way beside it
         return Footprint(is_repeatable=False)
     if len(commands) == 1:
         return footprint_of(commands[0])

@@ -408,7 +408,8 @@ class Retries:
         requests = [each for each in requests if each.number in errors or each.number not in anew]
 
         final = _final(requests, errors)
-        unknown = {each.number for each in requests if each.why == UNKNOWN} & final - errors.keys()
+        unexplained = final - errors.keys()
+        unknown = {each.number for each in requests if each.why == UNKNOWN and each.number in unexplained}
         if unknown and not client.has_waiting_replies:
             self._pump.give_up(client, NODE_BROKE)
             return False

@@ -21,6 +21,7 @@ from node.engine.structures.whole_databases import home_of
 cdef enum:
     ENTRIES_MAX = 500  # entries read per call; each cache miss costs 100 ns
     WHOLE_ENTRIES_MAX = 256  # the same for each whole database
+    ALL_WHOLES_ENTRIES_MAX = 4096  # and for all of them together, although each gets one step of a walk
     BUCKETS_MAX = 4096  # buckets visited per call, after the first sample
     HANDS = 16
     PENDING_MAX = 10000  # counting stops here for each kind, because a higher number would tell no more
@@ -41,8 +42,9 @@ def average_ttl_ms(Keyspace keyspace not None, int number):
     return 0 if survey.entries == survey.stale else round(survey.total_ms / (survey.entries - survey.stale))
 
 
-def whole_average_ttl_ms(Keyspace keyspace not None, int number):
-    """The same for a whole database, from the first keys of its slot."""
+def whole_average_ttl_ms(Keyspace keyspace not None, int number, int whole_count):
+    """The same for one of so many whole databases, from the first keys of its slot."""
+    cdef int64_t entries_max = min(WHOLE_ENTRIES_MAX, 1 + ALL_WHOLES_ENTRIES_MAX // whole_count)
     cdef Entry *found[GATHER_MAX]
     cdef uint64_t slot = home_of(number)
     cdef uint64_t cursor = slot << 32
@@ -52,7 +54,7 @@ def whole_average_ttl_ms(Keyspace keyspace not None, int number):
     if keyspace.count_in_slot(0, <uint32_t> slot) == 0 or progress.halted:
         return 0
 
-    while seen < WHOLE_ENTRIES_MAX:
+    while seen < entries_max:
         count = keyspace.walk(0, &cursor, found)
         seen += count
         for index in range(count):

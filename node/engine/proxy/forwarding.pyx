@@ -32,6 +32,7 @@ from node.engine.proxy.hot_reads cimport send_read
 from node.engine.proxy.lookup cimport find_command
 from node.engine.proxy.pipeline cimport (
     ALONE,
+    NO_ROUTES,
     OWN,
     ROUTING_AFTER_WRITES,
     ROUTING_AHEAD,
@@ -83,7 +84,8 @@ from node.engine.requests.queued import commands_in
 
 cdef enum:
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
-    # A longer transaction waits for earlier requests, so a retry need not know its keys (router/proxy/repeats.py).
+    # No request is under way beside a longer transaction, so a retry need not know its keys. It is below
+    # JUDGED_COUNT_MAX of router/proxy/repeats.py.
     PIPELINED_COUNT_MAX = 1000
     LOOKAHEAD_BYTES = 1024  # of waiting requests, searched for a subscription
 
@@ -307,14 +309,30 @@ cdef int _run(Client client, Command command, int routing) except -1:
     return _run_alone(client, command, routing) if outcome == ALONE else WAITS
 
 
+cdef int _try_exec(Client client) except -1:
+    """Returns TAKEN, WAITS or ALONE."""
+    if client.transaction is None:
+        return ALONE
+
+    cdef bint is_long = len(client.transaction.queued) > PIPELINED_COUNT_MAX
+    if is_long and client.first != client.next:
+        return client._wait_for_replies(0)
+
+    cdef int outcome
+    if client.transaction.slot == SEVERAL_SLOTS:
+        outcome = try_batch(client, &client.publisher)
+    else:
+        outcome = send_transaction(client, &client.publisher)
+
+    if is_long and outcome == TAKEN:
+        client.routes = NO_ROUTES
+    return outcome
+
+
 cdef int _try_in_turn(Client client, Command command, int routing) except -1:
     """Returns TAKEN, WAITS or ALONE."""
     if routing == ROUTING_EXEC:
-        if client.transaction is not None and len(client.transaction.queued) > PIPELINED_COUNT_MAX and client.first != client.next:
-            return client._wait_for_replies(0)
-        if client.transaction is not None and client.transaction.slot == SEVERAL_SLOTS:
-            return try_batch(client, &client.publisher)
-        return send_transaction(client, &client.publisher)
+        return _try_exec(client)
     if client.subscribed or client.engine.calls_observed:  # Python shows the monitors what reaches no node
         return ALONE
     if routing == ROUTING_IN_PYTHON:

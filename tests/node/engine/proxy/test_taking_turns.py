@@ -121,6 +121,12 @@ def test_a_long_transaction_waits_for_earlier_requests(nodes):
     assert sent(nodes)[0] == encoded(f"GET {A}")
 
 
+def test_later_requests_wait_for_a_long_transaction(nodes):
+    transaction = "MULTI|" + f"INCR {A}|" * 1001 + "EXEC"
+    nodes.client().feed(encoded(f"{transaction}|SET {A} 1"))
+    assert sent(nodes)[0] == encoded(transaction)
+
+
 def test_only_so_many_replies_of_the_router_wait(nodes):
     client, text = nodes.client(), "x" * 1000
     client.feed(encoded(f"GET {A}") + encoded(f"ECHO {text}") * 3000)
