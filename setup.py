@@ -79,13 +79,10 @@ from grapevine import main
 if __name__ == "__main__":
     raise SystemExit(main())
 """
-# In a checkout, grapevine.py does the work of all three.
+# In a checkout, grapevine.py does the work of both.
 ENTRY_FILES = {
     "grapevine/__init__.py": "from grapevine.grapevine import main as main\n",
     "grapevine/__main__.py": MAIN,
-    # A launcher of 0.5.0 or older starts nodes by this path, and it keeps running during an upgrade.
-    # Imports never see the file: the folder of the same name comes first.
-    "grapevine.py": MAIN,
 }
 
 

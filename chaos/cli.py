@@ -152,7 +152,6 @@ def _add_common(scenario: argparse.ArgumentParser) -> None:
 
 
 def _add_as_all_commands(scenario: Parser) -> None:
-    scenario.keep_abbreviations()
     add = scenario.add_argument
     add("-u", "--url", type=url, help="a node and a login, as redis://user:password@host:port")
     add("--dir", type=Path, help="take the address, the login and TLS from this directory of grapevine up")

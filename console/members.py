@@ -118,9 +118,8 @@ def hit_ratio(rates: Collection[SampleRates]) -> float | None:
 
 
 def client_count(view: NodeView) -> int:
-    """The applications' connections. Only an older member's count includes those between members."""
-    users = view.users
-    return view.clients if users is None else sum(each.connections for each in users.values())
+    """The applications' connections. Those between members do not count."""
+    return sum(each.connections for each in view.users.values())
 
 
 def percentile(latencies: Mapping[int, int], percent: float) -> int | None:
@@ -261,7 +260,7 @@ def slow_log_of(view: NodeView) -> Iterable[SlowLogRow]:
                     *QUESTIONS,
                     *PAGE_COMMANDS,
                 ):
-                    continue  # the polls of tools, and the console's at a member of 0.6.0
+                    continue  # the polls of tools and of the console
                 client = (address + b" " + name).strip().decode("utf-8", "replace")
                 yield SlowLogRow(unix_s, duration_us, arguments, client)
 

@@ -43,7 +43,7 @@ async def list_namespaces(members: Views, _arguments: Json) -> Json:
     if shards and "namespace|list" not in await denied_commands(members):  # a poll must not crowd the ACL log
         async with open_member(shards[0].address) as node:
             (reply,) = await node.pipeline([("NAMESPACE", "LIST")])
-        definitions = parse_listing(reply)  # 0.6.0 lacks the command
+        definitions = parse_listing(reply)
     return await trio.to_thread.run_sync(_table, members, definitions)  # it grows with shards and namespaces
 
 

@@ -208,12 +208,6 @@ fi
 # The `grapevine` command. Editable: the packages stay where they are; what is compiled is built beside its sources below.
 if ! fresh .venv/.registered pyproject.toml; then
     : >"$log"
-    # Up to 0.5.0 the distribution was named `grapevine`. It owns the same command, so it goes first.
-    rm -rf grapevine.egg-info
-    for old in .venv/lib/*/site-packages/grapevine-*.dist-info; do
-        [ ! -e "$old" ] || "$python" -m pip uninstall --yes grapevine >>"$log" 2>&1 ||
-            fail "could not remove the old package 'grapevine' from .venv: run make clean (details: .venv/prepare.log)"
-    done
     GRAPEVINE_BUILD=none pip_install --quiet --no-deps --no-build-isolation --editable .
     printf '%s\n' "$identity" >.venv/.registered
 fi

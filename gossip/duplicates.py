@@ -3,7 +3,7 @@
 The process that is already running keeps the identity, and the other one stops. A moved directory is not a
 duplicate: its member may return at any address.
 
-A process that starts looks for a duplicate before it announces itself (duplicate_check.py). That check cannot
+A process that starts looks for a duplicate before it announces itself (start_checks.py). That check cannot
 see a process that is frozen or cut off on another machine. So running members also watch the claims about
 themselves:
 

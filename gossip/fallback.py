@@ -15,7 +15,6 @@ slow answers that UDP has brought lately.
 Rejected: TCP alone while in doubt. After a lost packet or a blip, its retransmissions outlast a lease.
 """
 
-import re
 from typing import Final
 
 from gossip.messages import Ack, Address, LeaseGrant, LeaseRequest, Message, Ping, RegisterRound
@@ -46,11 +45,6 @@ def is_request(message: Message) -> bool:
 def is_answer(message: Message) -> bool:
     """Whether it proves that one of our requests has arrived."""
     return isinstance(message, (Ack, LeaseGrant, RegisterRound)) and not is_request(message)
-
-
-def takes_tunnels(software: str) -> bool:
-    """Whether a member of this version does. One before 0.10 would count each as a malformed message."""
-    return re.match(r"0\.\d\.", software) is None
 
 
 class BlockProof:

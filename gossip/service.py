@@ -49,7 +49,6 @@ from gossip.actions import (
 )
 from gossip.alarm import Alarm
 from gossip.config import GossipConfig
-from gossip.duplicate_check import DuplicateCheck
 from gossip.errors import WRONG_KEY_REASONS, PeerError
 from gossip.exchange import as_news
 from gossip.handover import Handover
@@ -76,6 +75,7 @@ from gossip.removal import voters_without, was_removed
 from gossip.repeats import Repeats
 from gossip.sealing import PLAIN, Keyring, Seal
 from gossip.seed_search import SeedSearch
+from gossip.start_checks import StartChecks
 from gossip.state import Encryption, StateError
 from gossip.state_writer import StateWriter
 from gossip.tcp_exchanges import ExchangeHost, MeetRefused, TcpExchanges
@@ -461,16 +461,16 @@ class Service(Membership):
         Raises:
             OSError: the bus port cannot be bound; names the address.
             StateError: the state file cannot be written at the start, or turns out to be an old copy; or
-                another process runs as this member.
+                another process runs as this member; or a running member's release is too far from ours.
         """
         with closing(self._state_writer), names_in_logs(lambda: self.core.topology.members):
             # A name in `bind` means its first IPv4 address, as for the client ports.
             bind = [(await resolve(each))[0] for each in self._me.bind or (self.core.meta.host,)]
-            # All members need one family. Given a choice, those of 0.9 take the resolver's first.
+            # All members need one family. Given a choice, each takes the resolver's first.
             has_both_families = len(set(map(family_of, bind))) > 1
             hosts = await resolve(self.core.meta.host, like=None if has_both_families else bind[0])
             host = next((each for each in hosts if each in bind), hosts[0])
-            await self._refuse_duplicate((host, self.bus_port))
+            await self._check_start((host, self.bus_port))
             listeners = await self._bind(bind, host)
             try:
                 self.core.update_meta(replace(self.core.meta, host=host), boottime_ms())
@@ -505,12 +505,16 @@ class Service(Membership):
                 return not self._repeats.may_send((action.address, kind, register, ballot), boottime_ms())
         return False
 
-    async def _refuse_duplicate(self, address: Address) -> None:
+    async def _check_start(self, address: Address) -> None:
         saved_state = self._state_writer.saved_state
         if not saved_state.members:  # a copy of a member that is alone contacts no other process
             return
-        other = await DuplicateCheck(self.core, self._codec).find(address, saved_state.address, self.seeds)
-        if other is not None:
+
+        checks = StartChecks(self.core, self._codec)
+        await checks.ask_members(self.seeds)
+        if conflict := await checks.find_release_conflict():
+            raise StateError(conflict)
+        if other := await checks.find_duplicate(address, saved_state.address):
             raise self._state_writer.duplicate(other)
 
     async def _bind(self, bind: list[str], announced: str) -> list[trio.SocketListener]:

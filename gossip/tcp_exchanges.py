@@ -15,7 +15,7 @@ connection. A peer's invalid message is counted and dropped here.
 """
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -44,6 +44,7 @@ from gossip.messages import (
     RegisterNews,
     RegisterRound,
 )
+from gossip.releases import conflict_with
 from gossip.sealing import PLAIN, Keyring
 from gossip.transport import FrameReader, connect, send_frame
 from gossip.tunnels import Tunnels
@@ -263,7 +264,7 @@ class TcpExchanges:
 
         async with await self._connect(address) as stream:
             reader = self._reader(stream)
-            mine = self._host.records()[0]
+            mine = self._own_record()
             request = Meet(
                 mine, ours.alone, ours.owns_slots, automatic, ours.has_several_seeds, approach.offer
             )
@@ -278,6 +279,7 @@ class TcpExchanges:
 
             if answer.verdict == meeting.REFUSED:
                 raise MeetRefused(answer.text)
+            self._refuse_far_releases([answer.claim])
             if answer.verdict == meeting.BUSY and answer.text:
                 raise PeerError("cluster", answer.text)
             if answer.verdict == meeting.BUSY:
@@ -331,6 +333,10 @@ class TcpExchanges:
             if not self._meeting_side().free:
                 raise TryAgain(f"cannot move to cluster {cluster_id} now: no longer empty and alone")
 
+            # A member of our own version has passed this check, and its list may be from before a full stop.
+            if records[0].meta.software != self._own_record().meta.software:
+                self._refuse_far_releases(each for each in records if each.status == "alive")
+
             if keyring is not None:
                 self._keep_keys(keyring)
             await self._host.move(cluster_id, records, VoterSet.from_value(voters), decided)
@@ -339,6 +345,15 @@ class TcpExchanges:
         finally:
             self._moving = False
         await self._swap(stream, reader)  # exchange as a member, so that the peer lists us at once
+
+    def _own_record(self) -> MemberRecord:
+        return self._host.records()[0]
+
+    def _refuse_far_releases(self, records: Iterable[MemberRecord]) -> None:
+        ours = self._own_record().meta.software
+        for record in records:
+            if conflict := conflict_with(ours, record.meta):
+                raise MeetRefused(conflict)
 
     def _keep_keys(self, keyring: Keyring) -> None:
         if (handover := self._host.handover()) is None:
@@ -446,7 +461,9 @@ class TcpExchanges:
             envelope.cluster, asked.alone, asked.owns_slots, has_several_seeds=asked.has_several_seeds
         )
         verdict, text = meeting.judge_meeting(asker, self._meeting_side(), automatic=asked.automatic)
-        answer = MeetAnswer(verdict, text, self._host.records()[0])
+        if conflict := conflict_with(self._own_record().meta.software, asked.claim.meta):
+            verdict, text = meeting.REFUSED, conflict
+        answer = MeetAnswer(verdict, text, self._own_record())
 
         if verdict == meeting.ADOPT_MINE:
             self._hosting += 1

@@ -23,7 +23,7 @@ from gossip import kernel
 from gossip.detector import Detector
 from gossip.errors import PeerError
 from gossip.facilities import IfSupported
-from gossip.fallback import BlockProof, Fallback, is_answer, is_request, takes_tunnels
+from gossip.fallback import BlockProof, Fallback, is_answer, is_request
 from gossip.messages import Address, Codec, Envelope, TunnelHello
 from gossip.transport import FrameReader, connect, framed, send_frame
 
@@ -122,16 +122,12 @@ class Tunnels:
 
     def _open(self, address: Address, *, misses_answers: bool) -> None:
         if address not in self._outgoing:
-            if len(self._outgoing) >= TUNNELS_MAX or self._is_too_old(address):
+            if len(self._outgoing) >= TUNNELS_MAX:
                 return
             queue, queued = trio.open_memory_channel[Envelope](QUEUED_MAX)
             self._outgoing[address] = _Outgoing(queue, self._host.codec, self._host.now_ms())
             self._nursery.start_soon(self._run, address, queued)
         self._outgoing[address].put(self._hello(misses_answers=misses_answers))
-
-    def _is_too_old(self, address: Address) -> bool:
-        there = [each.meta for each in self._host.detector.members if each.meta.bus_address == address]
-        return bool(there) and not any(takes_tunnels(meta.software) for meta in there)
 
     def _hello(self, *, misses_answers: bool) -> Envelope:
         detector = self._host.detector

@@ -793,7 +793,6 @@ def build_parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--bind", help="addresses to listen on, separated by spaces (default: 127.0.0.1)")
     parser.add_argument("--dir", help="directory for the node's files (default: the current one)")
-    parser.add_argument("--d", dest="dir", help=argparse.SUPPRESS)  # released before --defaults
     parser.add_argument("--cluster", action="store_true", help="run as a member of a cluster")
     parser.add_argument(
         "--join",

@@ -165,7 +165,6 @@ def test_the_wheel_takes_no_name_from_other_projects(installed: Path) -> None:
     (metadata,) = installed.glob("lib/*/site-packages/grapevine_cache-*.dist-info")
     assert set(os.listdir(metadata.parent)) == {
         "grapevine",
-        "grapevine.py",
         "pytest_grapevine",
         metadata.name,
         "dependencies.pth",
@@ -219,13 +218,6 @@ def test_an_application_that_imports_grapevine_keeps_its_own_modules(installed: 
     (tmp_path / "deploy/steps.py").write_text("print('a namespace package')")
     (tmp_path / "app.py").write_text("import grapevine, client, deploy.steps, node.version")
     assert run(installed, "python", str(tmp_path / "app.py")) == "a module\na namespace package\n"
-
-
-@pytest.mark.slow
-@pytest.mark.extended
-def test_a_launcher_from_before_an_upgrade_can_start_processes(installed: Path) -> None:
-    (script,) = installed.glob("lib/*/site-packages/grapevine.py")
-    assert run(installed, "python", "-P", str(script), "--version").startswith("grapevine ")
 
 
 @pytest.mark.slow  # it starts an interpreter

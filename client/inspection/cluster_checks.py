@@ -361,7 +361,7 @@ def _throttled_writes(views: Sequence[NodeView]) -> Iterator[Finding]:
 
 
 def _waiting_users(views: Sequence[NodeView]) -> Iterator[Finding]:
-    for name, user in sorted(sum_users(each.users or {} for each in views).items()):
+    for name, user in sorted(sum_users(each.users for each in views).items()):
         if user.waiting_clients:
             yield Finding(
                 f"the user {plain(as_bytes(name))} waits for its limit of {user.rate_limit:,} requests a"

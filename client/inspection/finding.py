@@ -27,13 +27,3 @@ class Finding:
 
     def __str__(self) -> str:
         return f"{self.text}. {self.remedy}" if self.remedy else self.text
-
-    @property
-    def what(self) -> str:
-        """The name of `text` in 0.9."""
-        return self.text
-
-    @property
-    def do(self) -> str:
-        """The name of `remedy` in 0.9."""
-        return self.remedy

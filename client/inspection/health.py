@@ -74,9 +74,6 @@ class HealthFinding(Finding):
     reason: str = ""
 
 
-Problem = HealthFinding  # its name in 0.9
-
-
 def judge(
     views: Views,
     kinds: Set[ProblemKind] = STATUS,

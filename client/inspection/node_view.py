@@ -38,7 +38,6 @@ from node.engine.requests.reply import POLL_NAME
 COLD_KEY_BYTES = 52  # the RAM for a short key whose value is on disk
 FEW_KEYS: Final = 0.02  # as a share of all
 POLL_TIMEOUT_MS: Final = 2_000  # below the default, because one frozen member delays the whole poll
-USERS_SINCE: Final = (0, 9)
 NO_ENDPOINTS: Final = EndpointPorts()
 # With LOCAL, a proxy reports its own figures, does not ask the primaries, and goes on to name the nodes.
 QUESTIONS = (
@@ -182,10 +181,9 @@ class NodeView:
         return max(0, self.number("connected_clients") - 1)
 
     @property
-    def users(self) -> dict[str, UserFigures] | None:
-        """This member's share of each user's figures; None if its version counts none."""
-        release = tuple(int(each) for each in self.version.split(".")[:2] if each.isdecimal())
-        return parse_users(self.info) if release >= USERS_SINCE else None
+    def users(self) -> dict[str, UserFigures]:
+        """This member's share of each user's figures."""
+        return parse_users(self.info)
 
     @property
     def covers_all_slots(self) -> bool:

@@ -38,7 +38,6 @@ class MemberCounts:
     """One member's counters since its start.
 
     Attributes:
-        users: None if its version does not count them.
         calls, usec: by command.
         connections: the open and the last closed ones, by id.
         refusal: why it does not list them; '' if it does.
@@ -48,7 +47,7 @@ class MemberCounts:
     role: str
     run_id: str
     at_s: float
-    users: Mapping[str, UserFigures] | None
+    users: Mapping[str, UserFigures]
     calls: Mapping[str, int] = field(default_factory=dict)
     usec: Mapping[str, int] = field(default_factory=dict)
     connections: Mapping[int, Listed] = field(default_factory=dict)

@@ -152,22 +152,13 @@ def activity_between(before: Poll, now: Poll, samples: Mapping[Address, KeySampl
 def _users(spans: Sequence[_Span]) -> Iterator[UserRates]:
     rows: dict[str, UserRates] = {}
     for span in spans:
-        for name, new in (span.now.users or {}).items():
+        for name, new in span.now.users.items():
             user = escape(as_bytes(name))
-            old = (span.before.users or {}).get(name, UserFigures())
+            old = span.before.users.get(name, UserFigures())
             _add_figures(rows.setdefault(user, UserRates(user)), span, old, new)
             if name == span.now.asker:  # our own questions are no load of an application
                 rows[user].usec_s -= min(span.rate(old.usec, new.usec), _poll_usec_s(span))
 
-    # An older member has only its connections to go by. Newer nodes count for an older router.
-    nodes_count = any(each.now.users is not None and each.now.role != "router" for each in spans)
-    older = [each for each in spans if each.now.users is None]
-    for client in _clients(each for each in older if each.now.role != "router" or not nodes_count):
-        row = rows.setdefault(client.user, UserRates(client.user))
-        row.connections += client.connections
-        row.requests_s += client.requests_s
-        row.input_bytes_s += client.input_bytes_s
-        row.output_bytes_s += client.output_bytes_s
     return (each for each in rows.values() if each.connections or each.requests_s or each.rate_limit)
 
 
@@ -295,8 +286,6 @@ def _notes(now: Poll, spans: Mapping[Address, _Span], samples: Mapping[Address, 
         yield f"no figures from {some(sorted(map(str, now.silent)))}: {min(now.silent.values())}"
     if fresh := sorted(str(at) for at, span in spans.items() if span.before is span.now):
         yield f"no rates yet from {some(fresh)}: new, restarted or back again"
-    if older := sorted(str(at) for at, span in spans.items() if span.now.users is None):
-        yield f"rates may be too low: the older version of {some(older)} counts only open connections"
     if refusals := [each.refusal for each in now.counts.values() if each.refusal]:
         yield f"clients are missing: {refusals[0]}"
     if failures := [each.failure for at, each in samples.items() if each.failure and at in spans]:

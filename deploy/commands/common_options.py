@@ -46,7 +46,6 @@ def add_common_options(parser: Parser) -> None:
         dry_run=False, yes=False, password=None, cluster_directory=None, skips_cluster_here=False
     )
     for name, each in command_parsers(parser):
-        each.keep_abbreviations()
         each.set_defaults(changes=name in CHANGING)
         if name.partition(" ")[0] in TALKING:
             if not each.has_option("--url"):

@@ -110,7 +110,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--writers-stopped", action="store_true",
         help="confirm that no client writes to a source that refuses CONFIG",
     )  # fmt: skip
-    switching.add_argument("--w", action="store_true", dest="writers_stopped", help=argparse.SUPPRESS)
     switching.add_argument(
         "--through", type=_place, metavar="BRIDGE",
         help="go --back to one server through this empty replication group: its directory, or a URL",

@@ -49,7 +49,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="replicas or memcached nodes to remove, such as node-11212 (default: the newest)",
     )  # fmt: skip
     parser.add_argument("--replicas", type=int, metavar="N", help="replicas per shard (default: unchanged)")
-    parser.add_argument("--r", type=int, dest="replicas", help=argparse.SUPPRESS)  # an abbreviation
     parser.add_argument(
         "--routers", type=int, metavar="N",
         help="number of routers behind the same ports (default: unchanged)",

@@ -24,7 +24,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         " Ctrl-C. Run it again with the same --dir to restart the same cluster."
     )
     parser.usage = "%(prog)s [FILE] [OPTIONS]"
-    parser.add_argument("--dr", action="store_true", dest="dry_run", help=argparse.SUPPRESS)  # abbreviated
 
     _add_drop_in(parser.add_argument_group("in place of one Redis"))
     _add_data(parser.add_argument_group("settings and data"))

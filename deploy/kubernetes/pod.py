@@ -41,7 +41,7 @@ from deploy.kubernetes.pod_shape import PodShape, usage_of
 from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.router_turn import CALM_S, NAMED_CALM_S, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
-from deploy.kubernetes.stateful_set import MACHINE_VARIABLE, StatefulSet
+from deploy.kubernetes.stateful_set import StatefulSet
 from gossip.machine import UNKNOWN_MACHINE
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import BUS_PORT_OFFSET, Service
@@ -138,7 +138,7 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         options.dir = options.dir or given.text("dir")
         set_log_format(given.text("log-format"))
         if not given.text("machine"):  # a pod's address says nothing about its machine
-            machine = os.environ.get(MACHINE_VARIABLE) or options.zone_of_node or UNKNOWN_MACHINE
+            machine = os.environ.get("GRAPEVINE_MACHINE") or options.zone_of_node or UNKNOWN_MACHINE
             options.set.append(f"machine={machine}")
         if options.zone_of_node:
             options.set.append(f"zone={trio.run(zone_of_node, options.zone_of_node)}")
@@ -334,7 +334,7 @@ async def _find_part(
             if has_names:  # before the role, so that a new cluster's first clients get no addresses
                 await announce_name(socket.getfqdn(), process.cluster, process.config)
             await _take_part(process, service, shape, pod_shape)
-        elif MACHINE_VARIABLE in os.environ:  # manifests of 0.8 give a router no time to wait
+        else:
             calm_s = NAMED_CALM_S if has_names else CALM_S
             turn = RouterTurn(service, StatefulSet(account, nodes[0].partition(".")[0]), _grace_s(), calm_s)
             process.before_drain = partial(_wait_for_turn, turn, account)

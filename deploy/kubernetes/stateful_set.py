@@ -18,7 +18,6 @@ log = logging.getLogger("grapevine.pod")
 
 BRIEF_S: Final = 2.0
 ALLOW_EVICTION: Final = "grapevine/allow-eviction"  # an annotation, because that restarts no pod
-MACHINE_VARIABLE: Final = "GRAPEVINE_MACHINE"  # not an argument, which an older image would refuse
 
 
 class StatefulSet:
@@ -33,7 +32,6 @@ class StatefulSet:
         self._account, self.name = account, name
         self.grace_s = 0
         self.is_denied = False
-        self._first_template: dict[str, Any] | None = None
         self._first_size: NodeSize | None = None
         self._last_problem = ""
 
@@ -47,17 +45,16 @@ class StatefulSet:
         if self._account is None:
             return Stated()
         limit_s = limit_s or self.grace_s / 2 or LIMIT_S
-        deadline_s, pods, counts_pods = trio.current_time() + limit_s, None, False
+        deadline_s = trio.current_time() + limit_s
+        pods = None
         self.is_denied = allows_eviction = False
+
         try:
             found = await self._read(limit_s)
             allows_eviction = found.get("metadata", {}).get("annotations", {}).get(ALLOW_EVICTION) == "true"
             spec = found["spec"]
             pods, pod = int(spec["replicas"]), spec["template"]["spec"]
             self.grace_s = pod.get("terminationGracePeriodSeconds") or self.grace_s
-            self._first_template = self._first_template or spec["template"]
-            # Under manifests of 0.8, a new REPLICAS changes the template. Then the count says nothing.
-            counts_pods = _is_of_0_8(pod) and spec["template"] == self._first_template
             data = await self._settings(pod, max(BRIEF_S, deadline_s - trio.current_time()))
             shape = Shape(int(data["SHARDS"]), int(data["REPLICAS"]))
         except (ApiError, KeyError, ValueError) as error:
@@ -67,7 +64,8 @@ class StatefulSet:
             if (problem := f"cannot read {what}, so this pod misses changes: {error}") != self._last_problem:
                 log.log(logging.INFO if is_denied else logging.WARNING, "%s", problem)
             self._last_problem = problem
-            return Stated(pods, scales_by_pod_count=counts_pods, allows_eviction=allows_eviction)
+            return Stated(pods, allows_eviction=allows_eviction)
+
         self._last_problem = ""
         counts_pods = data.get("SCALE_BY_POD_COUNT") == "yes"
         return Stated(pods, shape, counts_pods, self._smaller_size(pod, data), allows_eviction)
@@ -134,9 +132,3 @@ class StatefulSet:
         assert self._account is not None
         path = f"/apis/apps/v1/namespaces/{self._account.namespace}/statefulsets/{self.name}"
         return await self._account.get(path, limit_s)
-
-
-def _is_of_0_8(pod: dict[str, Any]) -> bool:
-    """Whether this pod spec comes from manifests that scale by pod count, and hide the ConfigMap."""
-    variables = (each for container in pod["containers"] for each in container.get("env", ()))
-    return all(each["name"] != MACHINE_VARIABLE for each in variables)

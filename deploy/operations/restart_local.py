@@ -63,6 +63,7 @@ from deploy.operations.rolling import (
 )
 from deploy.operations.scale_local import scaling_alone
 from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
+from gossip.releases import release_conflict
 from node.config.config import ConfigError
 from node.slots.shape_planner import some
 from node.version import GRAPEVINE_VERSION, numbers_of
@@ -99,6 +100,7 @@ def restart(
         edits = RollingEdits(rolling.record.plan(directory), file, settings, reporter.note)
         wanted = _merged(edits.remaining, edits.lines, settings, reporter)
         shared_config(directory, wanted)  # a wrong value is refused before all waiting
+        trio.run(rolling.refuse_far_releases)
         trio.run(refuse_neighbours, rolling.record.plan(directory))
         trio.run(rolling.take_edits, wanted, edits, settings)
         trio.run(rolling.refuse_taken_ports, wanted)
@@ -193,6 +195,14 @@ class RollingRestart:
 
     def _shares_login(self, settings: Sequence[str]) -> bool:
         return shared_config(self.directory, settings).text("masteruser") in ("", "default")
+
+    async def refuse_far_releases(self) -> None:
+        """Raises Failed if the first new process would refuse to start beside the old ones."""
+        for view in (await observe_all(self._names, TIMEOUT_MS)).values():
+            if not isinstance(view, NodeView):
+                continue
+            if conflict := release_conflict(GRAPEVINE_VERSION, view.version, *view.address):
+                raise Failed(f"nothing was restarted: {conflict}")
 
     async def refuse_taken_ports(self, settings: tuple[str, ...]) -> None:
         """Raises PortTaken if these settings would make the routers share another program's port."""

@@ -26,8 +26,8 @@ class KeptPart(NamedTuple):
     file: str
 
     def open_words(self, name: str) -> tuple[str, ...]:
-        """The command that opens it. A node before 0.8 takes no file name."""
-        return ("BACKUP", "OPEN", name, *([] if self.file == PART else [self.file]))
+        """The command that opens it."""
+        return ("BACKUP", "OPEN", name, self.file)
 
 
 @dataclass(slots=True)
@@ -67,12 +67,18 @@ async def take_inventory(nodes: Mapping[Address, str]) -> Inventory:
     async def ask(address: Address) -> None:
         try:
             async with connect(address) as node:
-                if isinstance(listed := await node.request("BACKUP", "LIST"), ErrorReply):
-                    found.refusing.append(f"{address} answers BACKUP LIST with: {listed.text}")
-                else:
-                    answers[address] = _by_name(listed), _by_name(await node.request("BACKUP", "PARTS"))
+                listed = await node.request("BACKUP", "LIST")
+                parts = await node.request("BACKUP", "PARTS")
         except NoAnswer as error:
             found.silent.append(str(error))
+            return
+
+        if isinstance(listed, ErrorReply):
+            found.refusing.append(f"{address} answers BACKUP LIST with: {listed.text}")
+        elif isinstance(parts, ErrorReply):
+            found.refusing.append(f"{address} answers BACKUP PARTS with: {parts.text}")
+        else:
+            answers[address] = _by_name(listed), _by_name(parts)
 
     async with trio.open_nursery() as nursery:
         for address in nodes:
@@ -95,8 +101,11 @@ def _by_name(reply: Reply) -> dict[bytes, Reply]:
 
 
 def _locate(kept: KeptBackup, address: Address, member_id: str, files: Reply) -> None:
-    """`files` is None from a node before 0.8, which has only the part that it wrote."""
-    files, shards = files if isinstance(files, list) else [PART.encode()], kept.manifest.shards
+    """Notes which of the backup's parts are among this node's `files`."""
+    if not isinstance(files, list):  # the backup was deleted between the two questions
+        return
+
+    shards = kept.manifest.shards
     for index in range(len(shards)):
         if adopted_file(index).encode() in files:
             kept.places[index] = KeptPart(address, adopted_file(index))

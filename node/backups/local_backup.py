@@ -55,7 +55,7 @@ async def make_kept(addresses: Sequence[Address], name: str) -> Manifest:
             raise
     finally:
         close_all(primaries)
-    # The second SEAL deletes the previous backup. A 0.5.0 node has already done that, and refuses it.
+    # The second SEAL deletes the previous backup.
     await send_to_all(addresses, "BACKUP", "SEAL", name, manifest.to_text())
     return manifest
 

@@ -41,7 +41,7 @@ def judge_strays(parts: Sequence[ShardFile], replies: Sequence[Facts]) -> tuple[
     """Adds to each part which of its strays clients could reach.
 
     Args:
-        replies: those to BACKUP BEGIN. Version 0.7 and BACKUP SALVAGE report no marks; nothing is added then.
+        replies: those to BACKUP BEGIN. BACKUP SALVAGE reports no marks, and nothing is added then.
     """
     if not all("strays" in facts for facts in replies):
         return tuple(parts)

@@ -12,7 +12,7 @@ import socket
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from client.ports import BUS_OFFSET, can_bind
 from node.cluster.announcement import is_address, is_loopback, reachable
@@ -20,7 +20,6 @@ from node.config.siblings import Siblings
 from node.engine.requests.dialled_host import DIALLED, LOOPBACK
 from node.engine.sockets.channels import is_channel_fd
 from node.network.listeners import addresses_for_members, addresses_to_bind
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -29,8 +28,6 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 log = logging.getLogger("grapevine.node")
-
-_TRANSLATES_SINCE: Final = (0, 10)  # an older member would send remote clients to the loopback address
 
 
 def has_outsider(members: Iterable[MemberView], siblings: Siblings) -> bool:
@@ -41,7 +38,7 @@ def has_outsider(members: Iterable[MemberView], siblings: Siblings) -> bool:
         # The first of several routers has its name from the shared port, as its bus port has.
         ports = (member.port, member.bus_port - BUS_OFFSET)
         is_sibling = any(siblings.has(member.kind, port) for port in ports) and _is_ours(member.host)
-        if not (is_sibling and is_at_least(member.version, _TRANSLATES_SINCE)):
+        if not is_sibling:
             return True
     return False
 

@@ -26,11 +26,9 @@ from node.engine.memory.checkpoints import stop_halted
 from node.engine.requests.engine import Engine
 from node.halting import STOP_AFTER_MS
 from node.network.background_jobs import BackgroundJobs
-from node.replication import shared_flushes
 from node.replication.failover_command import FOREVER_MS
 from node.replication.manager import ReplicationManager
 from node.replication.source import SyncStage
-from node.version import is_at_least
 
 LEARN_MS: Final = 250  # how long a new primary holds clients while it fetches missed tag invalidations
 RELEARN_INTERVAL_MS: Final = 500
@@ -128,7 +126,6 @@ class Serving:
         replication.pump.on_lease_check = self.serve_or_not
         # See invariant 4 in election.py.
         replication.feeder.may_be_deposed = lambda: election.shard.quorum and not self.has_lease
-        replication.feeder.flushes.has_older_members = self._has_older_members
 
     @property
     def has_lease(self) -> bool:
@@ -139,10 +136,6 @@ class Serving:
     def clients_paused(self) -> bool:
         """Whether clients wait for a step of our own, and not for the voters."""
         return self._held is Held.ALL
-
-    def _has_older_members(self) -> bool:
-        members = (each for each in self._service.topology.members.values() if each.status != "left")
-        return not all(is_at_least(each.version, shared_flushes.SINCE) for each in members)
 
     def await_replicas(self) -> None:
         """With `quorum`, lets a primary that has restarted serve only once its in-sync set is back."""

@@ -95,8 +95,6 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         for how many clients it subscribes. It first comes without arguments, which prepares the connection.
     SUBSCRIBERS ON-DEMAND, SUBSCRIBERS TOLD, SUBSCRIBERS COMPLETE
         the first prepares it too. See engine/requests/withheld_channels.pyx.
-    FLUSH-COST
-        0, so that a router before 0.11 sends FLUSHDB without first deleting keys in steps.
     EPOCH
         see `_standing`.
     SLOTS
@@ -140,8 +138,6 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
             return _show_script(session, digest)
         case [b"OFFER", mark, shard_scripts.KEPT | shard_scripts.EVALED as kind, text]:
             return _take_script(session, integer(mark), kind, text)
-        case [b"FLUSH-COST"]:
-            return 0
         case _:
             return _about_connection(session, words)
     return OK

@@ -60,7 +60,7 @@ def change_kind(session: Session, role: ShardRole, words: list[bytes]) -> Reply:
                 return _check(session, role, change)
             case b"step", [word] if (step := Step(shown(word))) is not Step.END:
                 if step is Step.BEGIN:
-                    check_shard(node, role, change.target)
+                    check_shard(node, change.target)
                 return role.background_jobs.start(session, partial(_step, node.settings, change, step))
             case b"pending", []:
                 return role.background_jobs.start(session, partial(_pending, node.settings))
@@ -101,7 +101,7 @@ def _shards(role: ShardRole, texts: list[bytes]) -> list[Iterable[int]]:
 
 def _check(session: Session, role: ShardRole, change: KindChange) -> Reply:
     node, engine = node_of(session), session.engine
-    check_shard(node, role, change.target)
+    check_shard(node, change.target)
     check_vacant(session, change.target)
     memory, tier = engine.keyspace.memory(), engine.keyspace.tier
     return [  # ShardFacts in deploy/operations/kind_plan.py

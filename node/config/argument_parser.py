@@ -15,18 +15,9 @@ class Parser(argparse.ArgumentParser):
     """Reports an error in one line, without the usage text and without the passwords in URLs."""
 
     _words: Sequence[str] = ()
-    _released: frozenset[str] = frozenset()
-
-    def keep_abbreviations(self) -> None:
-        """Options that are added from now on do not make an abbreviation of the present ones ambiguous."""
-        self._released = frozenset(self._option_string_actions)
 
     def has_option(self, name: str) -> bool:
         return name in self._option_string_actions
-
-    def _get_option_tuples(self, option_string: str) -> Any:
-        found = super()._get_option_tuples(option_string)
-        return [each for each in found if each[1] in self._released] or found
 
     def parse_known_args(
         self, args: Iterable[str] | None = None, namespace: Any = None

@@ -27,8 +27,6 @@ from gossip.register import ChangeRefused
 from gossip.settings_register import KIND_ROW, Settings
 from node.engine.data.database_layout import Place
 
-SINCE: Final = (0, 10)
-
 
 class Stage(StrEnum):
     HOLDING = "holding"

@@ -22,14 +22,13 @@ from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.requests.slot_import import arriving_session
 from node.engine.structures.whole_databases import home_of, prefix_of
-from node.kinds.change import SINCE, KindChange
+from node.kinds.change import KindChange
 from node.kinds.keeping import Keeping, ShardSave, replicas_have
 from node.memory.compression import loaded_bytes
 from node.namespaces.statistics import statistics
 from node.recorders.audit_log import quoted
 from node.shard_state import receive_with_slots, sent_with_slots
 from node.slots.move_rules import MIXED_DATABASES, NOT_NOW
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from node.cluster.shard_role import ShardRole
@@ -46,13 +45,11 @@ PACE_MS: Final = 10_000  # the longest wait for them after one piece
 TAGS: Final = b"TAGS"
 
 
-def check_shard(node: NodeContext, role: ShardRole, target: Place) -> None:
+def check_shard(node: NodeContext, target: Place) -> None:
     """Refuses a change that the cluster, or what this primary is doing, does not allow."""
     assert node.settings is not None
     assert node.follow is not None
-    for member in role.topology.members.values():
-        if member.status != "left" and not is_at_least(member.version, SINCE):
-            raise CommandError(f"ERR {member.host}:{member.port} runs version {member.version}: upgrade it")
+
     new = node.engine.database_layout.with_kind(target)
     if reason := node.settings.databases.why_not(new.text) or memcached_conflict(node.config, new):
         raise CommandError(f"ERR {reason}")
@@ -96,7 +93,7 @@ class ShardCopy:
     ) -> None:
         self.change, self.epoch = change, role.election.shard.epoch
         self._node, self._role, self._engine = node_of(session), role, session.engine
-        check_shard(self._node, role, change.target)
+        check_shard(self._node, change.target)
         check_vacant(session, change.target)
         self._renamer = Renamer(self._engine.database_layout, change.source, change.target, shards)
         self._applier = arriving_session(self._engine, SERVED)
@@ -170,7 +167,7 @@ class ShardCopy:
     def seal(self) -> bytes:
         """Call it after the last write, until it is empty: what must happen before the original may go."""
         self._check()
-        check_shard(self._node, self._role, self.change.target)
+        check_shard(self._node, self.change.target)
         self._save = self._save or ShardSave(self._role)
         self._keeping = self._keeping or Keeping(self._node, self._role)
         return (self._save.pending() or self._keeping.pending()).encode()

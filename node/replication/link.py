@@ -40,15 +40,10 @@ from node.replication.history import is_replication_id
 from node.replication.settings import ReplicationSettings
 
 VALKEY_READ = b"9.0.0"  # announced to a Valkey primary, which then sends the format of this version
-RDB_13_CAPABILITY = "rdb-13"  # a Grapevine primary before 0.11 asks for it; other servers ignore it
-# Ours: the replica keeps search indexes. There is one for each SEARCH_LEVEL.
-# A primary of 0.10 creates only the indexes that all its replicas announce.
-SEARCH_CAPABILITIES = ("search-1", "search-2", "search-3", "search-4")
-RANKING_CAPABILITY = SEARCH_CAPABILITIES[1]
+RANKING_CAPABILITY = "search-2"  # ours: the replica takes the graphs of search indexes
 LEAVING_CAPABILITY = "leaving"  # sent with an ACK, which every version takes without a reply
 END_CAPABILITY = "stream-end"  # ours: +CONTINUE also names the offset at which the stream ends
 FLUSH_CAPABILITY = "flush-1"  # ours: it knows the FLUSHDB that spares other databases
-COMPRESSION_CAPABILITY = "compression-2"  # ours: without it, a primary of 0.10 compresses only short strings
 LINE_BYTES_MAX = 8 << 10  # handshake replies have about a hundred bytes, but errors may quote input
 OFFSET_MAX = (1 << 63) - 1
 
@@ -308,13 +303,7 @@ class Link:
         if self._myself.announced_host:
             commands.append((b"REPLCONF", b"ip-address", as_bytes(self._myself.announced_host)))
             self._awaited.append("REPLCONF")
-        names = (
-            RDB_13_CAPABILITY,
-            *SEARCH_CAPABILITIES,
-            END_CAPABILITY,
-            COMPRESSION_CAPABILITY,
-            FLUSH_CAPABILITY,
-        )
+        names = (RANKING_CAPABILITY, END_CAPABILITY, FLUSH_CAPABILITY)
         ours = [word for name in names for word in (b"capa", name.encode())]
         commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *ours))
         self._awaited.append("REPLCONF")

@@ -1,14 +1,14 @@
 """Decides how the flush of a database that shares its node database reaches the readers of the stream.
 
-It is one command (node/engine/commands/flush.pyx), which Redis, a following cluster, a slot migration and
-members before 0.11 cannot apply. While there is such a reader, the stream gets the names of the keys instead.
+It is one command (node/engine/commands/flush.pyx), which Redis, a following cluster and a slot migration
+cannot apply. While there is such a reader, the stream gets the names of the keys instead.
 Too many names would hold the thread and overrun the backlog. Then the stream gets the one command, and those
 readers start again: a replica or follower takes a full sync, and a migration is repeated.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sized
+from collections.abc import Sized
 from typing import TYPE_CHECKING, Final
 
 from node.replication.link import FLUSH_CAPABILITY
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from node.replication.sessions import Sessions
     from node.replication.source import Replica, Source
 
-SINCE: Final = (0, 11)
 NAMES_MAX: Final = 250_000  # about 0.1 s
 
 
@@ -31,13 +30,9 @@ class SharedFlushes:
     """
     Args:
         other_readers: the followers and slot migrations that read the stream now.
-
-    Attributes:
-        has_older_members: whether the cluster has a member before SINCE. It may be a replica that is away.
     """
 
     def __init__(self, effects: Effects, pump: Sessions, source: Source, other_readers: Sized) -> None:
-        self.has_older_members: Callable[[], bool] = lambda: False
         self._effects = effects
         self._pump = pump
         self._source = source
@@ -57,8 +52,7 @@ class SharedFlushes:
     @property
     def are_understood(self) -> bool:
         """Whether every reader of the stream can apply the one command."""
-        has_older_replicas = any(map(_lacks_command, self._source.attached()))
-        return not (has_older_replicas or len(self._other_readers) > 0 or self.has_older_members())
+        return len(self._other_readers) == 0 and not any(map(_lacks_command, self._source.attached()))
 
     def need_names(self, key_count: int) -> bool:
         """Whether the stream must get the names for a flush of so many keys."""

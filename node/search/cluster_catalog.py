@@ -32,7 +32,7 @@ from node.cluster.time_limits import index_vote_ms
 from node.context import process_with
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.queries import QueryMemory
-from node.engine.requests.reply import ROUTER_NAME, CommandError
+from node.engine.requests.reply import ROUTER_NAME
 from node.engine.requests.votes import reply_after_vote
 from node.engine.structures.whole_databases import home_of
 from node.network.endpoints import member_address
@@ -49,7 +49,6 @@ from node.search.catalog import (
 )
 from node.search.fan_out import TEMPORARY, FanOut, member_refusal
 from node.search.shard import Shard
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.topology import MemberView
@@ -63,7 +62,6 @@ log = logging.getLogger("grapevine.search")
 CONNECTIONS_MAX: Final = 16  # to each member
 ANSWER_MS: Final = 1_000
 POLL_S: Final = 0.005
-WHOLE_SINCE: Final = (0, 11)  # older nodes search no whole database
 
 
 class _HeldReply(NamedTuple):
@@ -272,15 +270,6 @@ class ClusterCatalog:
         if not role.engine.database_layout.is_whole(database) or not role.election.leads:
             return False
         return role.topology.slot_owner(home_of(database)) == role.election.shard.id
-
-    def check_versions(self) -> None:
-        """Raises CommandError if a node could not search a whole database."""
-        for each in self._service.topology.members.values():
-            if each.kind == "node" and each.status != "left" and not is_at_least(each.version, WHOLE_SINCE):
-                raise CommandError(
-                    f"ERR {member_address(each)} runs a version without search indexes in whole databases:"
-                    " upgrade it first"
-                )
 
     async def check_members(self) -> None:
         """Raises CommandError if a running node refuses this one, and so could not take part in searches."""

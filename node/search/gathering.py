@@ -86,13 +86,13 @@ _HITS: Final = msgspec.msgpack.Decoder(list[Hit])
 
 
 def encode_request(request: ShardRequest) -> bytes:
-    """Version 0.10 would ignore `whole`, and search the wrong keys. It refuses a request in an array."""
-    return msgspec.msgpack.encode([request] if request.whole else request)
+    """The bytes that `decode_request` reads."""
+    return msgspec.msgpack.encode(request)
 
 
 def decode_request(data: bytes) -> ShardRequest:
     """Raises msgspec.DecodeError, ValueError or RecursionError if this version cannot read it."""
-    decoded: ShardRequest | tuple[ShardRequest] = _REQUEST.decode(data)
+    decoded: ShardRequest | tuple[ShardRequest] = _REQUEST.decode(data)  # 0.12 may send it in an array
     return decoded[0] if isinstance(decoded, tuple) else decoded
 
 

@@ -127,7 +127,6 @@ class SearchService:
                 raise CommandError(f"ERR {refusal}") from None
 
         if session.prefix:
-            cluster.check_versions()
             return self._decide(session, cluster, change)
 
         async def job() -> Reply:

@@ -69,7 +69,7 @@ async def _has_saved(node: SlotHost, member_id: str, offset: int) -> bool:
 
     if not await node.background_jobs.within(ANSWER_MS, ask()):
         raise OSError(f"no answer within {ANSWER_MS} ms")
-    if answers[0].startswith((b"+OK", b"-ERR syntax error")):  # an older version does not know the question
+    if answers[0].startswith(b"+OK"):
         return True
     if answers[0].startswith((b"-TRYAGAIN", b"-LOADING", b"-BUSY")):
         return False

@@ -291,9 +291,8 @@ class ManualMoves:
         return counts
 
     async def _count_keys(self, primary: MemberView, slots: list[int], counts: dict[int, int]) -> None:
-        # Older members support only the first command, which counts database 0 alone.
-        questions = ((b"CLUSTER", b"COUNTKEYSINSLOT"), (b"CLUSTER", b"SYNCSLOTS", b"COUNT"))
-        commands = [(*words, b"%d" % slot) for slot in slots for words in questions]
+        question: tuple[bytes, ...] = (b"CLUSTER", b"SYNCSLOTS", b"COUNT")
+        commands = [(*question, b"%d" % slot) for slot in slots]
         try:
             replies = await ask_member(self._node, primary.id, commands)
         except OSError as error:
@@ -303,7 +302,7 @@ class ManualMoves:
         if any(reply.startswith((b"-BUSY", b"-LOADING")) for reply in replies):
             return
         numbers = [int(reply[1:]) if reply.startswith(b":") else 0 for reply in replies]
-        counts.update(zip(slots, map(max, numbers[::2], numbers[1::2], strict=False), strict=False))
+        counts.update(zip(slots, numbers, strict=False))
 
     async def _gather(self) -> None:
         began_ms, count = self._node.service.now_ms(), 0

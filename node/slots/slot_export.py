@@ -372,12 +372,9 @@ class SlotExport:
         """Waits until a power cut cannot take the slots from the target's shard."""
         while (answer := await self._send_request(b"SAVE")).startswith(b"-TRYAGAIN"):
             await self._keep_up()
-        if answer.startswith(b"-ERR syntax error"):
-            log.warning("%s runs an older version, which saves slots only after their move", self.target_id)
-        elif answer.startswith(b":"):
-            await until_saved(self._node, self.target_id, int(answer[1:]), self._keep_up)
-        else:
+        if not answer.startswith(b":"):
             raise MigrationAborted(f"the target cannot save the slots: {_text(answer)}")
+        await until_saved(self._node, self.target_id, int(answer[1:]), self._keep_up)
 
     async def _keep_up(self) -> None:
         self._files_poll_ms = min(2 * self._files_poll_ms, FILES_POLL_MS_MAX)

@@ -26,7 +26,6 @@ from node.backups.redis_file import position_of, readers_of
 from node.network.endpoints import member_address
 from node.snapshots.disk import Files, FreshFile
 from node.snapshots.saving import SaveCancelled
-from node.version import is_at_least
 from router.dump.conversion import SlotsMoving, Sources, convert_node_files, fill_dump
 from router.dump.kept_copies import bytes_in
 from router.dump.locks import DumpLocks, Lock
@@ -164,13 +163,12 @@ class DumpWriter:
         )
 
     def _can_save_together(self) -> bool:
-        """Whether all nodes save into our directory, and know BACKUP BEGIN SAVE."""
+        """Whether all nodes save into our directory."""
         assert self._router.cluster is not None
         members = self._router.cluster.topology.members
         own_host = members[self._router.cluster.id].host
         return all(
-            is_at_least(each.version, (0, 12))
-            and (each.host == own_host or each.host.startswith("127."))
+            (each.host == own_host or each.host.startswith("127."))
             and (self.directory / _directory_name(member_address(each))).exists()
             for each in members.values()
             if each.kind == "node" and each.usable

@@ -283,8 +283,6 @@ class Confirmations:
 
     def _judge(self, shard_id: str, standing: bytes, reply: bytes) -> Answer | None:
         """None if the node does not lead in the epoch that we know, or knows of later slot moves."""
-        if standing.startswith(b"-ERR "):  # a node of 0.9 or older
-            return Answer(reply)
         if not standing.startswith(b"*") or self._topology is None:
             return None
         [[epoch, slots_version, moves]] = cast(

@@ -106,8 +106,7 @@ class Uplink(UplinkRequests):
             self.wanted = self.published = _topics_in(reply)
             self._shared.on_published_unheard(self.published)
 
-        is_unknown = reply.startswith(b"-")  # to a node of 0.9
-        self._shared.on_connected(self, backend, [BEGIN_SHARING] * is_unknown)
+        self._shared.on_connected(self, backend, [])
 
     def on_notice(self, notice: bytes) -> None:
         """Takes what is neither a message nor the reply to a request."""

@@ -45,7 +45,6 @@ LEFT_OUT = {
     "tests/cluster/test_drop_in_dump.py": "up--no-keep-dump-path",
     "tests/cluster/test_drop_in_data.py": "up--no-dump",
     "tests/cluster/test_routers.py": "up--routers scale--routers",
-    "it abbreviates another option": "up--dr scale--r",
     "it needs keys, a store or a log": "backup--encryption-key-file backups--encryption-key-file"
     " backups--no-encryption backups--from restore--encryption-key-file restore--until restore--skip-types",
 }

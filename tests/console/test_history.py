@@ -30,7 +30,7 @@ def poll(at_s: int, lag_bytes: int = 0, log: tuple = (), views: list[NodeView] =
         info = {
             "run_id": view.id, "grapevine_shard_id": f"s{number % 2}", "server_time_usec": at_s * 10**6,
             "keyspace_hits": 75 * at_s, "keyspace_misses": 25 * at_s, "evicted_keys": 2 * at_s,
-            "mem_account_keys": 1_000 * (1 + number), "connected_clients": 3,
+            "mem_account_keys": 1_000 * (1 + number), "user_default": "connections=2",
         }  # fmt: skip
         histogram = [b"get", [b"calls", 100 * at_s, b"histogram_usec", [8, 100 * at_s]]]
         found[view.address] = replace(

@@ -10,7 +10,6 @@ from gossip.fallback import (
     Fallback,
     is_answer,
     is_request,
-    takes_tunnels,
 )
 from gossip.messages import Ack, LeaseGrant, LeaseRequest, Message, News, Ping, RegisterRound
 
@@ -87,7 +86,3 @@ def test_after_a_slow_answer_by_udp_silence_must_last_longer_for_a_while() -> No
     fallback.note_slow_answer(2, 1_002)  # a quick member says nothing about the busy ones
     assert overdue_after_ms(1_100) == 600
     assert overdue_after_ms(300 + 100 * SLOW_ANSWER_TIMEOUTS) == 50
-
-
-def test_older_members_get_no_tunnel() -> None:
-    assert [takes_tunnels(each) for each in ("0.9.0", "0.10.0", "1.0.0")] == [False, True, True]

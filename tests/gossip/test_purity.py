@@ -17,7 +17,7 @@ SHELLS = (
     "seed_search",
     "handover",
     "tunnels",
-    "duplicate_check",
+    "start_checks",
     "kernel",
     "state_writer",
     "state",

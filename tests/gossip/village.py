@@ -40,11 +40,13 @@ class Village:
     keyring: Keyring = PLAIN
 
     async def start(
-        self, name: str, *, join: str | None = None, kind: str = "node", zone: str = ""
+        self, name: str, *, join: str | None = None, kind: str = "node", zone: str = "", software: str = ""
     ) -> Service:
         port = self.ports.setdefault(name, free_port() + BUS_OFFSET)
         seeds = [("127.0.0.1", self.ports[each]) for each in (join or "").split()]
-        meta = SelfMeta("127.0.0.1", port - BUS_OFFSET, bus_port=port, kind=kind, zone=zone)
+        meta = SelfMeta(
+            "127.0.0.1", port - BUS_OFFSET, bus_port=port, kind=kind, zone=zone, software=software
+        )
         directory = self.directory / name
         service = Service(self.config, meta, directory, Random(name), join=seeds, keyring=self.keyring)
         self.services[name] = service

@@ -105,7 +105,6 @@ def test_the_kustomize_resources_are_exported_from_the_chart() -> None:
     files = {str(path.relative_to(MANIFESTS)) for path in MANIFESTS.glob("*/*.yaml")}
     assert files == {
         *FILES,
-        "base/retired.yaml",
         *(f"{directory}/kustomization.yaml" for directory in VALUES),
     }
     for file in FILES:
@@ -122,7 +121,6 @@ def test_kustomize_and_helm_users_get_the_same_objects(directory: str, tmp_path:
     if settings := from_chart.get("ConfigMap/grapevine"):
         settings["metadata"] = {"name": "grapevine"}  # as configMapGenerator writes it
     from_overlay = by_name(build(tmp_path / directory))
-    from_overlay.pop("PodDisruptionBudget/grapevine-router", None)  # Helm deletes what is retired
     assert from_overlay == from_chart
 
 

@@ -5,7 +5,6 @@ resources:
   - nodes.yaml
   - routers.yaml
   - network.yaml
-  - retired.yaml
 # Before you lower SHARDS or the memory, see "If the data does not fit" in docs/operate/kubernetes.md.
 configMapGenerator:
   - name: grapevine

@@ -2,7 +2,6 @@
 
 import re
 from dataclasses import replace
-from importlib import import_module
 
 import pytest
 import trio
@@ -218,14 +217,6 @@ def test_a_full_container_is_a_risk_unless_keys_are_evicted(used, maxmemory, pol
     info = {"used_memory": str(used), "maxmemory": str(maxmemory), "maxmemory_policy": policy}
     findings = check_cluster(telling(A, memory_limit_for_data="100", **info))
     assert ["memory-limit is nearly used up" in each.text for each in findings] == [True] * warns
-
-
-@pytest.mark.parametrize("module", ["client.risks", "client.inspection.risks"])
-def test_the_names_of_older_versions_work(module):
-    old = import_module(module)
-    (risk,) = old.find_risks(telling(C, tiering_dir_in_memory="1"))
-    assert risk == old.Risk(f"tiering-dir of {C} is in RAM", "It saves no memory. Choose an SSD.")
-    assert str(risk) == f"{risk.what}. {risk.do}"
 
 
 @pytest.mark.parametrize(

@@ -77,11 +77,9 @@ def test_the_time_of_a_poll_is_no_load_of_its_user(infos, usec_s):
     assert [each.usec_s for each in between(counts(1), now).users] == [70, usec_s]
 
 
-def test_an_older_member_counts_by_its_connections_and_a_silent_one_is_named():
-    before, now = (Poll({A: counts(at_s, line(1, 70 * at_s), users=None)}, {B: "refused"}) for at_s in (1, 2))
-    found = activity_between(before, now, {})
-    assert [(each.user, each.requests_s) for each in found.users] == [("default", 70)]
-    assert [str(at) in note for at, note in zip((B, A), found.notes, strict=True)] == [True, True]
+def test_a_silent_member_is_named():
+    before, now = (Poll({A: counts(at_s)}, {B: "refused"}) for at_s in (1, 2))
+    assert activity_between(before, now, {}).notes == [f"no figures from {B}: refused"]
 
 
 @pytest.mark.parametrize(

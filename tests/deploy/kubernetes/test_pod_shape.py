@@ -75,7 +75,6 @@ class Membership:
         self.settings = {"SHARDS": "2", "REPLICAS": "0", "SCALE_BY_POD_COUNT": "yes"}
         self.data_mb, self.limit, self.annotations = 0, "1000Mi", {}
         self.checks = 0
-        self.variables = ["GRAPEVINE_MACHINE"]
         self._changed = trio.Event()
         self._view = {"shards": {"s": "a", "t": "b"}, "ranges": HALVES, "free": "c", "version": 0}
         self.change(wish=Wish(TWO, asked=TWO))
@@ -112,7 +111,6 @@ class Membership:
                     raise ApiError(403, "forbidden")
                 return {"data": self.settings}
             node = {"name": "node", "envFrom": [{"configMapRef": {"name": "my-settings"}}]}
-            node["env"] = [{"name": each} for each in self.variables]
             node |= {"args": ["--memory-percent=50"], "resources": {"limits": {"memory": self.limit}}}
             template = {"spec": {"terminationGracePeriodSeconds": 3600, "containers": [node]}}
             spec = {"replicas": self.replicas, "template": template}
@@ -352,30 +350,6 @@ async def test_a_pod_whose_shard_has_nowhere_to_go_stays_until_it_is_wanted_agai
         assert nursery.child_tasks
         cluster.replicas = 2
     assert (cluster.left, cluster.topology.wish.shape, trio.current_time() < 40) == (False, TWO, True)
-
-
-@pytest.mark.parametrize(
-    ("before", "after", "shards"),
-    [([], [], 1), ([], ["CHANGED"], 2), (["GRAPEVINE_MACHINE"], ["GRAPEVINE_MACHINE"], 2)],
-    ids=["kubectl scale", "with other changes", "newer manifests"],
-)
-async def test_manifests_of_0_8_shrink_by_pod_count(cluster, autojump_clock, nursery, before, after, shards):
-    cluster.replicas, cluster.settings, cluster.variables = 2, None, before
-    pod = cluster.pod("my-cache-1")
-    nursery.start_soon(pod.run)
-    await trio.sleep(30)
-    cluster.replicas, cluster.variables = 1, after
-    with trio.move_on_after(10):
-        await pod.before_end()
-    assert cluster.topology.wish.shape == Shape(shards, 0)
-
-
-@pytest.mark.parametrize("outage_s", [0, 100])
-async def test_manifests_of_0_8_grow_by_pod_count(cluster, autojump_clock, outage_s):
-    cluster.replicas, cluster.settings, cluster.variables, cluster.busy_until_s = 3, None, [], outage_s
-    with trio.move_on_after(150):
-        await cluster.pod().run()
-    assert cluster.topology.wish.shape == Shape(3, 0)
 
 
 @pytest.mark.parametrize(

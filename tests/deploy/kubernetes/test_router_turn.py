@@ -5,7 +5,7 @@ import trio
 
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.router_turn import CALM_S, RouterTurn
-from deploy.kubernetes.stateful_set import MACHINE_VARIABLE, StatefulSet
+from deploy.kubernetes.stateful_set import StatefulSet
 from gossip.shape import Shape, Wish
 from tests.deploy.kubernetes.loopback_pods import LoopbackPods
 from tests.support.views import topology_of
@@ -99,7 +99,6 @@ async def test_a_paused_rollout_holds_no_router(autojump_clock, strategy):
 @pytest.mark.extended
 def test_a_router_serves_while_a_node_stays_away_and_stops_with_the_cluster(tmp_path):
     with LoopbackPods(tmp_path, 1, "router-mode=proxy") as pods:
-        pods.variables[MACHINE_VARIABLE] = "machine"
         for number, kind in enumerate(("node", "node", "router", "router")):
             pods.start(number, kind=kind)
         pods.wait(lambda: all(pods.page(number, "readyz") for number in range(4)), "all are ready")

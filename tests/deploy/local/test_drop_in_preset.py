@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from client.topology import EndpointPorts
-from deploy.commands.main import build_parser
 from deploy.local.drop_in import PRESET, data_of_redis, port_of_redis, with_preset
 from deploy.local.plan import PlanError
 from deploy.local.shared_settings import by_key
@@ -78,12 +77,6 @@ def test_a_stale_snapshot_never_stands_in_for_a_log(tmp_path):
 def test_a_missing_directory_is_no_redis_without_data(tmp_path):
     with pytest.raises(PlanError, match="cannot look for Redis's data"):
         data_of_redis(Config.load(None, [f"dir={tmp_path}/unmounted"]))
-
-
-@pytest.mark.parametrize("command", ["up", "setup"])
-def test_the_abbreviation_of_a_dry_run_stays_one(command):
-    options = build_parser().parse_args([command, "--dr"])
-    assert (options.dry_run, options.drop_in) == (True, False)
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ from node.engine.requests.reply import CommandError
 from node.engine.structures.whole_databases import home_of
 from node.monitoring.metrics import metrics
 from node.search.catalog import Definition
-from node.search.gathering import ShardRequest, encode_request
+from node.search.gathering import ShardRequest
 from node.search_hooks import search_service
 from node.server import Node
 from tests.node.follow.clusters import Peer, ask, refusal, run, start_ours
@@ -363,16 +363,6 @@ async def test_a_whole_database_is_searched_while_it_moves_key_by_key(nursery, t
     ):
         await run(address, line)
         assert [await pipeline(each, IN_WHOLE, SEARCH) for each in ours.addresses] == [[b"OK", ALL]] * 2, line
-
-
-async def test_an_older_node_prevents_an_index_in_a_whole_database(nursery, tmp_path, monkeypatch) -> None:
-    ours = await start_ours(nursery, tmp_path, 1)
-    monkeypatch.setattr("node.search.cluster_catalog.WHOLE_SINCE", (99, 0))
-    assert "upgrade it first" in (await pipeline(ours.address, IN_WHOLE, CREATE))[-1].text
-    with pytest.raises(msgspec.DecodeError):  # as version 0.10 reads a request
-        msgspec.msgpack.decode(
-            encode_request(ShardRequest("stats", 1, b"i", b"", whole=True)), type=ShardRequest
-        )
 
 
 @pytest.mark.parametrize("module", ["Vk-Search", "ft_index0"])

@@ -239,8 +239,7 @@ async def test_without_a_record_nothing_is_written(lone, nursery, ticks):
 
 async def test_the_nodes_files_are_used_only_if_all_nodes_can_save_them_here(lone):
     for others, own_host, can in (
-        ({"version": "0.12.0"}, "127.0.0.1", True),
-        ({"version": "0.11.9"}, "127.0.0.1", False),
+        ({}, "127.0.0.1", True),
         ({"host": "127.1.0.2"}, "127.0.0.1", True),
         ({"host": "here"}, "here", True),
         ({"host": "elsewhere"}, "here", False),
@@ -253,7 +252,7 @@ async def test_the_nodes_files_are_used_only_if_all_nodes_can_save_them_here(lon
 
 
 async def test_otherwise_a_node_sends_its_snapshot_and_saves_too(lone, monkeypatch, last_step):
-    monkeypatch.setattr(writer, "is_at_least", lambda *_: False)
+    monkeypatch.setattr(DumpWriter, "_can_save_together", lambda _: False)
     save = await lone.saver.request()
     await last_step.reached.wait()
     assert save.begun.is_set()
@@ -270,7 +269,7 @@ async def test_otherwise_a_node_sends_its_snapshot_and_saves_too(lone, monkeypat
 
 
 async def test_a_client_does_not_wait_for_a_node_that_is_busy_with_another_backup(lone, monkeypatch):
-    monkeypatch.setattr(writer, "is_at_least", lambda *_: False)
+    monkeypatch.setattr(DumpWriter, "_can_save_together", lambda _: False)
     monkeypatch.setattr("node.backups.attempts.RETRY_INTERVAL_S", 0.01)
     async with connect(lone.addresses[0]) as other_backup:
         await other_backup.request("BACKUP", "PREPARE")
@@ -356,7 +355,8 @@ async def test_the_save_of_one_shard_makes_all_save_for_the_dump(
     nursery, tmp_path, monkeypatch, can_save_together
 ):
     two = await Saving(tmp_path).start(nursery, NO_RULES, shards=2)
-    monkeypatch.setattr(writer, "is_at_least", lambda *_: can_save_together)
+    if not can_save_together:
+        monkeypatch.setattr(DumpWriter, "_can_save_together", lambda _: False)
     await two.node_saves(1)
     await two.saver.catch_up()
     await two.assert_current("monday")
@@ -419,7 +419,7 @@ async def test_a_dump_joins_a_save_that_one_of_two_shards_has_begun(two, nursery
         assert not await should_join(record)
     for owner, name, obstacle in (
         (room, "free_bytes_at", lambda _: -1),
-        (writer, "is_at_least", lambda *_: False),
+        (DumpWriter, "_can_save_together", lambda _: False),
         (writer, "primary_addresses", lambda _: two.addresses[1:]),
         (two.nodes[0].users, "member_may_run", lambda _: False),
         (two.nodes[0], "config", Config.load(None, [NO_RULES])),

@@ -271,7 +271,6 @@ async def test_a_transaction_runs_unless_it_asks_for_copies_that_are_in_doubt(sh
         pytest.param([1, 0, []], True, id="an earlier slot map"),
         pytest.param(b"$-1\r\n", False, id="it does not lead"),
         pytest.param(LOADING, False, id="it cannot say"),
-        pytest.param(b"-ERR Protocol version is not an integer\r\n", True, id="version 0.9"),
     ],
 )
 async def test_a_count_needs_the_epoch_and_the_slots_that_the_router_knows(shards, standing, is_believed):

@@ -110,17 +110,6 @@
 {{- end }}
 
 {{- with include "grapevine.installedNodes" . | fromJson }}
-{{- /* Under the manifests of 0.8, pods divide the new number of pods by their old number of copies. */}}
-{{- $copies := lookup "v1" "ConfigMap" $.Release.Namespace $name | dig "data" "REPLICAS" "0" | add1 }}
-{{- if and (lt (int $layout.nodes) (int .spec.replicas)) (lt (max 1 (div $layout.nodes $copies)) (int64 $layout.shards)) }}
-{{- /* Of the pods that go, a rollout reaches this one last. */}}
-{{- $pod := (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name (int $layout.nodes))).spec | default .spec.template.spec }}
-{{- range $pod.containers }}
-{{- if and (eq .name "node") (not (contains "GRAPEVINE_MACHINE" (toJson .env))) }}
-{{- fail "the running pods would dissolve a shard: first roll out this chart and its image with the same replicasPerShard" }}
-{{- end }}
-{{- end }}
-{{- end }}
 {{- $informed := and $layout.hasRole .spec.template.spec.automountServiceAccountToken }}
 {{- if and (lt (int $layout.nodes) (int .spec.replicas)) (not $informed) (not $layout.memcached) }}
 {{- fail "removing nodes would lose their data: first upgrade with rbac.create=true alone, or shrink by hand (docs/operate/kubernetes.md, Scaling)" }}

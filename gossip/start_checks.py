@@ -1,4 +1,7 @@
-"""Looks for a running process with our member id, before we bind the bus. Part of the trio shell.
+"""Looks for a reason not to start, before we bind the bus. Part of the trio shell.
+
+One is a running member whose release is too far from ours (releases.py). The other is a running process with
+our member id:
 
 1. Fetch the member list from other members, to find the address at which they list our id.
 2. Fetch the member list from that address. Its first record identifies the process there.
@@ -26,6 +29,7 @@ from gossip.errors import PeerError
 from gossip.member_core import MemberCore
 from gossip.messages import ID_BYTES, Ack, Address, Codec, Fetch, MemberRecord, ProbeFor
 from gossip.pacing import SMALL_CLUSTER
+from gossip.releases import are_too_far_apart, conflict_with
 from gossip.tcp_exchanges import read_half
 from gossip.transport import FrameReader, connect, family_of, resolve, send_frame
 
@@ -37,8 +41,8 @@ PROBES: Final = 3
 _log = logging.getLogger("grapevine.gossip")
 
 
-class DuplicateCheck:
-    """The duplicate check of one process start.
+class StartChecks:
+    """The checks of one process start. Call `ask_members` first.
 
     Args:
         core: our core, which must not be started yet.
@@ -49,20 +53,36 @@ class DuplicateCheck:
         self._core = core
         self._codec = codec
         self._config = core.config
+        self._helper: Address | None = None  # the first member that has answered
+        self._listings: Sequence[MemberRecord] = ()  # its member list
 
-    async def find(
-        self, address: Address, saved_address: Address | None, seeds: Sequence[Address]
-    ) -> Address | None:
+    async def find_release_conflict(self) -> str:
+        """Why we cannot run beside one of the running members; empty if we can."""
+        ours = self._core.meta.software
+        conflicts: list[str] = []
+
+        async def ask(address: Address) -> None:
+            """Its listing may be from before a full stop, so the member itself must confirm it."""
+            records = await self._fetch(address, self._config.connect_timeout_ms)
+            if records and (conflict := conflict_with(ours, records[0].meta)):
+                conflicts.append(conflict)
+
+        async with trio.open_nursery() as nursery:
+            for record in self._listings:
+                if record.member != self._core.id and are_too_far_apart(ours, record.meta.software):
+                    nursery.start_soon(ask, record.meta.bus_address)
+        return min(conflicts, default="")
+
+    async def find_duplicate(self, address: Address, saved_address: Address | None) -> Address | None:
         """The bus address of a running process with our id, or None if none answers.
 
         Args:
             address: the address that we will announce.
             saved_address: the address of the last process that wrote the state file.
-            seeds: the members to join, by name or address.
         """
         me = self._core.id
-        helper, listings = await self._first_listing(seeds)
-        ours = [record for record in listings if record.member == me]
+        helper = self._helper
+        ours = [record for record in self._listings if record.member == me]
         alive_at = {record.meta.bus_address for record in ours if record.status == "alive"}
         for other in addresses_to_ask(me, address, saved_address, ours):
             records = await self._fetch(other, self._config.connect_timeout_ms)
@@ -77,19 +97,18 @@ class DuplicateCheck:
                 return other
         return None
 
-    async def _first_listing(self, seeds: Sequence[Address]) -> tuple[Address | None, Sequence[MemberRecord]]:
-        """The first member that answers, and its member list."""
+    async def ask_members(self, seeds: Sequence[Address]) -> None:
+        """Keeps the member list of the first that answers. `seeds`: the members to join."""
         detector = self._core.detector
         members = sorted(detector.members.all_present(), key=lambda each: each.id not in detector.voters)
         if len(members) > SMALL_CLUSTER:  # if all members start, the voters must be free for the elections
             members = detector.neighbours()[:NEIGHBOURS_ASKED]
         asked = [*(each.meta.bus_address for each in members[:MEMBERS_ASKED]), *seeds[:SEEDS_ASKED]]
-        first: tuple[Address | None, Sequence[MemberRecord]] = (None, ())
 
         async def ask(address: Address) -> None:
-            nonlocal first
             if records := await self._fetch(address, self._config.connect_timeout_ms):
-                first = records[0].meta.bus_address, records
+                self._helper = records[0].meta.bus_address
+                self._listings = records
                 nursery.cancel_scope.cancel()
 
         async def ask_each_address(name: str, bus_port: int) -> None:
@@ -103,7 +122,6 @@ class DuplicateCheck:
         async with trio.open_nursery() as nursery:
             for address in dict.fromkeys(asked):
                 nursery.start_soon(ask_each_address, *address)
-        return first
 
     async def _fetch(self, address: Address, timeout_ms: int) -> tuple[MemberRecord, ...] | None:
         """The member list of the process at `address`, itself first. Empty if no member of our cluster is
