@@ -86,6 +86,7 @@ cdef int _parse_beside(Session s, int index, Beside *beside) except -1:
     cdef int condition = condition_of(s.argv[index])
     if index + 1 >= s.argc:
         return 0
+
     if condition and beside.condition in (0, condition):  # as with EX, a repeated option overrides the earlier one
         beside.condition = condition
         beside.operand_index = index + 1
@@ -114,12 +115,12 @@ cdef bint _parse_options(Session s, int from_index, bint setting, Beside *beside
     cdef int found = 0
     cdef int unit, words
     cdef Span word
-    cdef bint more
+    cdef bint has_operand, has_other_expiry
+
     time_index[0] = 0
     while index < s.argc:
         word = s.argv[index]
-        more = index + 1 < s.argc
-        unit = 0
+        has_operand = index + 1 < s.argc
         if setting and span_is(word, "NX") and not found & ONLY_OLD:
             found |= ONLY_NEW
         elif setting and span_is(word, "XX") and not found & ONLY_NEW:
@@ -139,14 +140,17 @@ cdef bint _parse_options(Session s, int from_index, bint setting, Beside *beside
                 if words > 0:
                     index += words
                     continue
+
             # Only one kind of expiry option is allowed. If it is repeated, the last value counts.
-            if unit == 0 or not more or found & (KEEP_EXPIRY | NO_EXPIRY) or found & ANY_TIME & ~unit:
+            has_other_expiry = found & (KEEP_EXPIRY | NO_EXPIRY) or found & ANY_TIME & ~unit
+            if unit == 0 or not has_operand or has_other_expiry:
                 s.reply_syntax_error()
                 return False
             found |= unit
             index += 1
             time_index[0] = index
         index += 1
+
     flags[0] = found
     return True
 
@@ -168,10 +172,17 @@ cdef bint _moment(Session s, int index, int flags, const char *name, int64_t *wh
 
 
 cdef int _effect_set(Session s, Key *key, Span value, int64_t expire_ms) except -1:
-    s.effect(3 if expire_ms == EXPIRY_NONE else 4 if expire_ms == EXPIRY_KEEP else 5)
+    cdef int word_count = 5
+    if expire_ms == EXPIRY_NONE:
+        word_count = 3
+    elif expire_ms == EXPIRY_KEEP:
+        word_count = 4
+
+    s.effect(word_count)
     s.effect_arg_word("SET")
     s.effect_arg(key.name)
     s.effect_arg(value)
+
     if expire_ms == EXPIRY_KEEP:
         s.effect_arg_word("KEEPTTL")
     elif expire_ms != EXPIRY_NONE:
@@ -201,6 +212,10 @@ cdef int _get(Session s) except -1:
     return s.reply_entry_string(entry)
 
 
+cdef inline int _reply_string_or_null(Session s, Entry *entry) except -1:
+    return s.reply_null() if entry == NULL else s.reply_entry_string(entry)
+
+
 cdef int _reply_compressed(Session s, Key *key, Entry *entry) except -1:
     cdef Entry *copy = NULL
     entry = s.keyspace.compressor.read(s.database, key, entry, &copy)
@@ -217,6 +232,7 @@ cdef bint _read_tag_meta(Session s, const Beside *beside, int flags, int64_t *ex
     tag_meta.version = s.keyspace.tags.version
     tag_meta.fresh_until_ms = -1
     tag_meta.tag_count = 0
+
     if beside.stale_index > 0:
         if expire_ms[0] == EXPIRY_NONE:
             s.reply_error("ERR STALE needs one of EX, PX, EXAT or PXAT")
@@ -226,8 +242,10 @@ cdef bint _read_tag_meta(Session s, const Beside *beside, int flags, int64_t *ex
         if stale_ms < 0 or stale_ms > (INT64_MAX - expire_ms[0]) // 1000:
             _invalid_expiry(s, "set")
             return False
+
         tag_meta.fresh_until_ms = expire_ms[0]
         expire_ms[0] += stale_ms * 1000 if flags & SECONDS else stale_ms
+
     return read_tags(s, beside.tags_index, beside.tag_count, tag_meta)
 
 
@@ -235,9 +253,11 @@ cdef bint _read_tag_meta(Session s, const Beside *beside, int flags, int64_t *ex
 cdef bint _has_lease(Session s, const Beside *beside, bint inherits_from_nothing, TagMetadata *tag_meta) except -1:
     cdef bytes name = span_bytes(s.argv[1])
     cdef Lease lease = leases_of(s.engine).held.get((s.database, name))
+
     # If the old value has gone, so have the TTL and the tags that KEEPTTL was to keep. One of those tags may be the reason.
     cdef bint lost_old_value = inherits_from_nothing and lease is not None and any(lease.watch.places.values())
-    if leases_of(s.engine).give_back(s.database, name, span_bytes(s.argv[beside.lease_index])) is None or lost_old_value:
+    given_back = leases_of(s.engine).give_back(s.database, name, span_bytes(s.argv[beside.lease_index]))
+    if given_back is None or lost_old_value:
         return False
     tag_meta.version = lease.version
     return True
@@ -248,6 +268,7 @@ cdef bint _inherits_tags(Session s, Key *key, const Entry *old, TagMetadata *tag
     cdef uint64_t version = tag_meta.version
     if old == NULL or not old.flags & ENTRY_TAGGED or s.apply_stream:  # a primary sends the outcome after the SET
         return False
+
     tag_meta_find(&s.keyspace.store, s.keyspace.databases[s.database], key.name, tag_meta)
     tag_meta.version = version
     if tag_meta.fresh_until_ms < s.keyspace.now_ms:
@@ -263,11 +284,15 @@ cdef int _set(Session s) except -1:
     cdef Entry *entry
     cdef Beside beside
     cdef TagMetadata tag_meta
-    cdef bint tagged = False, holds = True
+    cdef bint tagged = False
+    cdef bint holds = True
+    cdef bint is_refused
+
     if s.argc == 3:  # by far the most frequent form
         _put(s, &key, 2, EXPIRY_NONE)
         s.changed(1)
         return s.reply_ok()
+
     memset(&beside, 0, sizeof(Beside))
     if not _parse_options(s, 3, True, &beside, &flags, &time_index):
         return 0
@@ -275,31 +300,37 @@ cdef int _set(Session s) except -1:
         return s.reply_syntax_error()
     if time_index > 0 and not _moment(s, time_index, flags, "set", &expire_ms):
         return 0
-    if beside.stale_index > 0 or beside.tags_index > 0 or beside.lease_index > 0 or flags & KEEP_EXPIRY:
+
+    tagged = beside.stale_index > 0 or beside.tags_index > 0
+    if tagged or beside.lease_index > 0 or flags & KEEP_EXPIRY:
         if not _read_tag_meta(s, &beside, flags, &expire_ms, &tag_meta):
             return 0
-        tagged = beside.stale_index > 0 or beside.tags_index > 0
+
+    # Only GET and a condition need the old value, which may have to come from disk.
     if flags & WANT_OLD:
         entry = read_key(s, &key)
+    elif beside.condition:
+        entry = s.keyspace.find(s.database, &key)
     else:
-        entry = s.keyspace.find(s.database, &key) if beside.condition else s.keyspace.find_key(s.database, &key)
+        entry = s.keyspace.find_key(s.database, &key)
     if beside.condition and not check_condition(s, entry, beside.condition, s.argv[beside.operand_index], &holds):
         return 0
+
     if flags & WANT_OLD:
         if not check_type(s, entry, TYPE_STRING):
             return 0
-        if entry == NULL:
-            s.reply_null()
-        else:
-            s.reply_entry_string(entry)
-    if not holds or (flags & ONLY_NEW and entry != NULL) or (flags & ONLY_OLD and entry == NULL):
+        _reply_string_or_null(s, entry)
+
+    is_refused = not holds or (flags & ONLY_NEW and entry != NULL) or (flags & ONLY_OLD and entry == NULL)
+    if not is_refused and beside.lease_index > 0:
+        is_refused = not _has_lease(s, &beside, flags & KEEP_EXPIRY and entry == NULL, &tag_meta)
+    if is_refused:
         return 0 if flags & WANT_OLD else s.reply_null()
+
     if flags & KEEP_EXPIRY:
         expire_ms = EXPIRY_KEEP
-    if beside.lease_index > 0 and not _has_lease(s, &beside, flags & KEEP_EXPIRY and entry == NULL, &tag_meta):
-        return 0 if flags & WANT_OLD else s.reply_null()
-    if flags & KEEP_EXPIRY and not tagged:
-        tagged = _inherits_tags(s, &key, entry, &tag_meta)
+        tagged = tagged or _inherits_tags(s, &key, entry, &tag_meta)
+
     _put(s, &key, 2, expire_ms)
     s.changed(1)
     if tagged:
@@ -324,6 +355,7 @@ cdef int _set_for(Session s, int unit, const char *name) except -1:
     cdef int64_t expire_ms = 0
     if not _moment(s, 2, unit, name, &expire_ms):
         return 0
+
     _put(s, &key, 3, expire_ms)
     s.changed(1)
     _effect_set(s, &key, s.argv[3], expire_ms)
@@ -343,10 +375,8 @@ cdef int _getset(Session s) except -1:
     cdef Entry *entry = read_key(s, &key)
     if not check_type(s, entry, TYPE_STRING):
         return 0
-    if entry == NULL:
-        s.reply_null()
-    else:
-        s.reply_entry_string(entry)
+
+    _reply_string_or_null(s, entry)
     _put(s, &key, 2, EXPIRY_NONE)
     s.changed(1)
     return _effect_set(s, &key, s.argv[2], EXPIRY_NONE)
@@ -360,6 +390,7 @@ cdef int _getdel(Session s) except -1:
         return s.reply_null()
     if not check_type(s, entry, TYPE_STRING):
         return 0
+
     s.reply_entry_string(entry)
     s.keyspace.remove(s.database, &key)
     s.changed(1)
@@ -373,21 +404,23 @@ cdef int _get_leased(Session s) except -1:
     cdef int64_t life_ms = 0
     cdef bytes token = None
     cdef bint fresh
+
     if not s.int64_at(3, &life_ms):
         return 0
     if life_ms <= 0:
         return s.reply_error("ERR a lease takes a positive number of milliseconds")
+
     entry = read_key(s, &key)
     if not check_type(s, entry, TYPE_STRING):
         return 0
+
     fresh = entry != NULL and state_of(s.keyspace, s.database, entry) == TAG_META_FRESH
     if not fresh:
         token = leases_of(s.engine).take(s.database, span_bytes(key.name), life_ms)
+
     s.reply_array(3)
-    if entry == NULL:
-        s.reply_null()
-    else:
-        s.reply_entry_string(entry)
+    _reply_string_or_null(s, entry)
+
     if fresh:
         s.reply_bulk(span_of(<const char *> b"fresh", 5))
     elif entry != NULL:
@@ -402,29 +435,38 @@ cdef int _getex(Session s) except -1:
     cdef int flags = 0
     cdef int time_index = 0
     cdef int64_t expire_ms = 0
+    cdef int64_t now_in_unit
     cdef Entry *entry
+    cdef bint deletes_expired = not s.keyspace.replica_mode and not s.keyspace.keeps_expired
+
     if s.argc == 4 and span_is(s.argv[2], "LEASE"):
         return _get_leased(s)
     if s.argc == 4 and span_is(s.argv[2], "RELEASE"):
         leases_of(s.engine).give_back(s.database, span_bytes(s.argv[1]), span_bytes(s.argv[3]))
         return _get(s)
+
     if not _parse_options(s, 2, False, NULL, &flags, &time_index):
         return 0
+
     entry = read_key(s, &key)
     if entry == NULL:
         if flags & ABSOLUTE and span_to_int64(s.argv[time_index], &expire_ms):
-            if 0 < expire_ms <= s.keyspace.now_ms // (1000 if flags & SECONDS else 1):
+            now_in_unit = s.keyspace.now_ms // 1000 if flags & SECONDS else s.keyspace.now_ms
+            if 0 < expire_ms <= now_in_unit:
                 s.keyspace.remove(s.database, &key)  # ends a lease
         return s.reply_null()
+
     if not check_type(s, entry, TYPE_STRING):
         return 0
     if time_index > 0 and not _moment(s, time_index, flags, "getex", &expire_ms):
         return 0
+
     s.reply_entry_string(entry)
-    if flags & ABSOLUTE and expire_ms <= s.keyspace.now_ms and not s.keyspace.replica_mode and not s.keyspace.keeps_expired:
+    if flags & ABSOLUTE and expire_ms <= s.keyspace.now_ms and deletes_expired:
         s.keyspace.remove(s.database, &key)
         s.changed(1)
         return effect_delete(s, key.name)
+
     if time_index > 0:
         s.keyspace.set_expiry(s.database, &key, entry, expire_ms)
         s.changed(1)
@@ -432,6 +474,7 @@ cdef int _getex(Session s) except -1:
         s.effect_arg_word("PEXPIREAT")
         s.effect_arg(key.name)
         return s.effect_arg_int64(expire_ms)
+
     if flags & NO_EXPIRY and entry_expiry_ms(entry) != EXPIRY_NONE:
         s.keyspace.set_expiry(s.database, &key, entry, EXPIRY_NONE)
         s.changed(1)
@@ -446,6 +489,7 @@ cdef int _mget(Session s) except -1:
     cdef Entry *entry
     cdef Entry *copy
     cdef int index
+
     s.reply_array(s.argc - 1)
     for index in range(1, s.argc):
         key = s.key_at(index)
@@ -482,10 +526,12 @@ cdef int _msetnx(Session s) except -1:
     cdef int index
     if s.argc % 2 == 0:
         return s.reply_error("ERR wrong number of arguments for 'msetnx' command")
+
     for index in range(1, s.argc, 2):
         key = s.key_at(index)
         if s.keyspace.find_key(s.database, &key) != NULL:
             return s.reply_int64(0)
+
     _put_pairs(s)
     return s.reply_int64(1)
 
@@ -495,11 +541,13 @@ cdef int _msetex(Session s) except -1:
     cdef int64_t count = 0, expire_ms = EXPIRY_NONE
     cdef int flags = 0, time_index = 0, index, end
     cdef TagMetadata tag_meta
-    cdef bint tagged
+    cdef bint tagged, exists
+
     if not span_to_int64(s.argv[1], &count) or not 1 <= count <= INT32_MAX:
         return s.reply_error("ERR invalid numkeys value")
     if 2 * count > s.argc - 2:
         return s.reply_error("ERR wrong number of key-value pairs")
+
     end = 2 + 2 * <int> count
     if not _parse_options(s, end, True, NULL, &flags, &time_index):
         return 0
@@ -507,19 +555,24 @@ cdef int _msetex(Session s) except -1:
         return 0
     if flags & KEEP_EXPIRY:
         expire_ms = EXPIRY_KEEP
+
     if flags & (ONLY_NEW | ONLY_OLD):
         for index in range(2, end, 2):
             key = s.key_at(index)
-            if (s.keyspace.find_key(s.database, &key) != NULL) == (flags & ONLY_NEW != 0):
+            exists = s.keyspace.find_key(s.database, &key) != NULL
+            if (flags & ONLY_NEW and exists) or (flags & ONLY_OLD and not exists):
                 return s.reply_int64(0)
-    # Older replicas do not know MSETEX, so it is replicated as a transaction of SETs.
+
+    # Not every replica knows MSETEX, so it is replicated as a transaction of SETs.
     if count > 1:
         begin_effects(s)
+
     for index in range(2, end, 2):
         key = s.key_at(index)
         tag_meta.version = s.keyspace.tags.version
         # The lookup deletes an expired key, whose expiry the new value must not inherit.
         tagged = flags & KEEP_EXPIRY and _inherits_tags(s, &key, s.keyspace.find_key(s.database, &key), &tag_meta)
+
         _put(s, &key, index + 1, expire_ms)
         s.changed(1)
         if tagged:
@@ -540,13 +593,16 @@ cdef int _append(Session s) except -1:
     cdef Py_ssize_t old_bytes
     if not check_type(s, entry, TYPE_STRING):
         return 0
+
     if entry == NULL:
         _put(s, &key, 2, EXPIRY_NONE)
         s.changed(1)
         return s.reply_int64(more.len_bytes)
+
     old_bytes = entry_string(entry, scratch).len_bytes
     if not _fits(s, old_bytes, more.len_bytes):
         return 0
+
     entry = s.keyspace.resize_string(s.database, &key, entry, old_bytes + more.len_bytes)
     copy_long(entry_mutable_bytes(entry) + old_bytes, more.at, <size_t> more.len_bytes)
     s.changed(1)
@@ -558,6 +614,7 @@ cdef int _strlen(Session s) except -1:
     cdef Entry *entry = s.keyspace.peek_key(s.database, &key)
     if entry == NULL:
         return s.reply_int64(0)
+
     if not s.no_touch:
         note_use(s.keyspace, s.database, &key, entry, USE_READ)
     if not check_type(s, entry, TYPE_STRING):
@@ -570,8 +627,10 @@ cdef int _getrange(Session s) except -1:
     cdef int64_t first = 0, last = 0
     cdef Entry *entry
     cdef Entry *copy
+
     if not s.int64_at(2, &first) or not s.int64_at(3, &last):
         return 0
+
     entry = s.keyspace.read_briefly(s.database, &key, not s.no_touch, &copy)
     try:
         return _reply_range(s, entry, first, last)
@@ -584,14 +643,17 @@ cdef inline int _reply_range(Session s, Entry *entry, int64_t first, int64_t las
     cdef int64_t len_bytes
     cdef Span value
     cdef uint8_t scratch[24]
+
     if entry == NULL:
         return s.reply_bulk(span_of(NULL, 0))
     if not check_type(s, entry, TYPE_STRING):
         return 0
+
     value = entry_string(entry, scratch)
     len_bytes = value.len_bytes
     if first < 0 and last < 0 and first > last:
         return s.reply_bulk(span_of(NULL, 0))
+
     # Negative offsets count from the end. len_bytes is not negative, so the sums cannot overflow.
     if first < 0:
         first += len_bytes
@@ -600,6 +662,7 @@ cdef inline int _reply_range(Session s, Entry *entry, int64_t first, int64_t las
     first = max(first, <int64_t> 0)
     last = max(last, <int64_t> 0)
     last = min(last, len_bytes - 1)
+
     if first > last:
         return s.reply_bulk(span_of(NULL, 0))
     return s.reply_entry_part(entry, span_of(value.at + first, <Py_ssize_t> (last - first + 1)))
@@ -611,17 +674,21 @@ cdef int _setrange(Session s) except -1:
     cdef int64_t offset = 0, old_bytes = 0, new_bytes
     cdef Entry *entry
     cdef uint8_t scratch[24]
+
     if not s.int64_at(2, &offset):
         return 0
     if offset < 0:
         return s.reply_error("ERR offset is out of range")
+
     entry = s.keyspace.find(s.database, &key)
     if not check_type(s, entry, TYPE_STRING):
         return 0
+
     if entry != NULL:
         old_bytes = entry_string(entry, scratch).len_bytes
     if patch.len_bytes == 0:
         return s.reply_int64(old_bytes)
+
     if not _fits(s, offset, patch.len_bytes):
         return 0
     new_bytes = max(old_bytes, offset + patch.len_bytes)
@@ -639,6 +706,7 @@ cdef int _add(Session s, int64_t by) except -1:
     cdef int64_t value = 0
     cdef uint8_t scratch[24]
     cdef Span result
+
     if entry != NULL:
         if not check_type(s, entry, TYPE_STRING):
             return 0
@@ -646,9 +714,11 @@ cdef int _add(Session s, int64_t by) except -1:
             value = entry_int64(entry)
         elif not span_to_int64(entry_string(entry, scratch), &value):
             return s.reply_not_integer()
+
     if (by < 0 and value < INT64_MIN - by) or (by > 0 and value > INT64_MAX - by):
         return s.reply_error("ERR increment or decrement would overflow")
     value += by
+
     if entry != NULL and has_notes(entry):
         result = span_of(scratch, int64_to_bytes(value, scratch))
         put_item(s.keyspace, s.database, &key, result, NULL, EXPIRY_KEEP, client_flags_of(entry), 0)
@@ -689,6 +759,7 @@ cdef int _incrbyfloat(Session s) except -1:
     cdef uint8_t scratch[24]
     cdef char text[DECIMAL_BYTES_MAX]
     cdef Span result
+
     if entry != NULL:
         if not check_type(s, entry, TYPE_STRING):
             return 0
@@ -696,11 +767,13 @@ cdef int _incrbyfloat(Session s) except -1:
             value = <long double> entry_int64(entry)
         elif not parse_decimal(entry_string(entry, scratch), &value):
             return s.reply_error("ERR value is not a valid float")
+
     if not parse_decimal(s.argv[2], &by):
         return s.reply_error("ERR value is not a valid float")
     value += by
     if not is_finite(value):
         return s.reply_error("ERR increment would produce NaN or Infinity")
+
     result = span_of(text, write_decimal(value, text))
     s.keyspace.put_raw(s.database, &key, result, EXPIRY_KEEP)
     s.changed(1)
@@ -729,10 +802,12 @@ cdef void _fill_lengths(Span left, Span right, uint32_t *lengths) noexcept nogil
     cdef Py_ssize_t width = right.len_bytes + 1
     cdef uint32_t *above
     cdef uint32_t *here
+
     for column in range(width):
         lengths[column] = 0
         if column % LCS_COLUMNS == 0 and checkpoint_quietly(2 * min(width, <Py_ssize_t> LCS_COLUMNS)):
             return
+
     for row in range(1, left.len_bytes + 1):
         above = lengths + (row - 1) * width
         here = above + width
@@ -746,7 +821,7 @@ cdef void _fill_lengths(Span left, Span right, uint32_t *lengths) noexcept nogil
                 if left.at[row - 1] == right.at[column - 1]:
                     here[column] = above[column - 1] + 1
                 else:
-                    here[column] = above[column] if above[column] > here[column - 1] else here[column - 1]
+                    here[column] = max(above[column], here[column - 1])
             if end == width:
                 break
 
@@ -761,11 +836,13 @@ cdef int _lcs(Session s) except -1:
     cdef int index = 3
     cdef uint64_t table_bytes
     cdef uint32_t *lengths
+
     # The second lookup may delete an expired entry, but never the live entry that the first one returned.
     left = _string_at(s, 1, left_scratch, &left_ok)
     right = _string_at(s, 2, right_scratch, &right_ok)
     if not left_ok or not right_ok:
         return s.reply_error("ERR The specified keys must contain string values")
+
     while index < s.argc:
         if span_is(s.argv[index], "IDX"):
             want_indexes = True
@@ -780,16 +857,19 @@ cdef int _lcs(Session s) except -1:
         else:
             return s.reply_syntax_error()
         index += 1
+
     if want_indexes and want_length:
         return s.reply_error("ERR If you want both the length and indexes, please just use IDX.")
     if left.len_bytes >= 0xFFFFFFFE or right.len_bytes >= 0xFFFFFFFE:
         return s.reply_error("ERR String too long for LCS")
-        # Both factors are below 2**32, so the product cannot overflow. Four times the product could, so the limit is divided instead.
+
+    # Both factors are below 2**32, so the product cannot overflow. Four times the product could, so the limit is divided instead.
     table_bytes = <uint64_t> (left.len_bytes + 1) * <uint64_t> (right.len_bytes + 1)
     if table_bytes > <uint64_t> s.engine.limits.bulk_len_max // sizeof(uint32_t):
         return s.reply_error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     if 0 < <uint64_t> s.engine.client_room_bytes < table_bytes * sizeof(uint32_t):
         return s.reply_error("ERR Insufficient memory, transient memory for LCS exceeds the memory for clients")
+
     lengths = <uint32_t *> malloc(table_bytes * sizeof(uint32_t))
     if lengths == NULL:
         return s.reply_error("ERR Insufficient memory, failed allocating transient memory for LCS")
@@ -815,6 +895,7 @@ cdef int _reply_lcs(
     cdef Py_ssize_t run = 0  # length of the current match, which starts at (row, column)
     cdef bytes common = bytes(total)
     cdef char *into = common
+
     matches = []
     while row > 0 and column > 0:
         checkpoint(4)
@@ -836,8 +917,10 @@ cdef int _reply_lcs(
                 row -= 1
             else:
                 column -= 1
+
     if not want_indexes:
         return s.reply_bulk(span_of(<const char *> common, total))
+
     s.reply_map(2)
     s.reply_bulk(span_of(<const char *> b"matches", 7))
     s.reply_array(len(matches))
@@ -849,6 +932,7 @@ cdef int _reply_lcs(
             s.reply_int64(first + count - 1)
         if want_match_lengths:
             s.reply_int64(count)
+
     s.reply_bulk(span_of(<const char *> b"len", 3))
     return s.reply_int64(total)
 

@@ -116,7 +116,8 @@ class UnreadableValue(Exception):
 
     def __init__(self, bytes reply, changes):
         super().__init__(reply.decode())
-        self.reply, self.changes = reply, changes
+        self.reply = reply
+        self.changes = changes
 
 
 class SilentDisk(UnreadableValue):
@@ -343,13 +344,18 @@ cdef inline Entry *_live_entry(Entries entries, int database, Key *key) except? 
     cdef Database *opened = entries.databases[database]
     cdef uint64_t *word
     cdef Entry *entry
+    cdef bint has_expired
+
     if opened == NULL:
         return NULL
+
     word = table_find(&opened.table[key.slot], key.hash, key.name)
     if word == NULL:
         return NULL
+
     entry = word_entry(word[0])
-    if (word_has_expiry(word[0]) and entries.is_expired(entry)) or (entry.flags & ENTRY_TAGGED and entries.is_over(opened, entry)):
+    has_expired = word_has_expiry(word[0]) and entries.is_expired(entry)
+    if has_expired or (entry.flags & ENTRY_TAGGED and entries.is_over(opened, entry)):
         if not entries.replica_mode and not entries.keeps_expired:
             entries.announce_gone(opened, entry, GONE_EXPIRED)
             entries.drop(opened, key, word, GONE_EXPIRED)
@@ -368,6 +374,43 @@ cdef int _open_part(Entries entries, Database *database, Span name, Entry *fresh
     return 0
 
 
+# Whether the block of a string also fits a new one with this encoding and size. Small blocks come in steps of 8 bytes.
+cdef inline bint _has_same_block(const Entry *entry, int encoding, bint has_expiry, size_t need_bytes) noexcept:
+    if entry.kind != (TYPE_STRING | encoding << 4) or has_expiry != (entry.flags & ENTRY_HAS_EXPIRY != 0):
+        return False
+
+    cdef size_t old_bytes = entry_bytes(entry)
+    if need_bytes == old_bytes:
+        return True
+    return need_bytes <= SMALL_BYTES_MAX and old_bytes <= SMALL_BYTES_MAX and (need_bytes + 7) >> 3 == (old_bytes + 7) >> 3
+
+
+# resize_string for a key that is missing, or holds an integer.
+cdef Entry *_resize_into_new(Entries entries, Database *database, Key *key, Entry *entry, Py_ssize_t len_bytes) except NULL:
+    cdef uint8_t scratch[24]
+    cdef uint64_t *word = NULL
+    cdef Span old = span_of(NULL, 0)
+    cdef int64_t expiry_ms = EXPIRY_NONE
+    if entry != NULL:
+        word = table_find(&database.table[key.slot], key.hash, key.name)
+        entries.before_change(database, key.slot, entry)
+        old = entry_string(entry, scratch)
+        expiry_ms = entry_expiry_ms(entry)
+
+    cdef size_t need = entry_need(ENCODING_RAW, expiry_ms != EXPIRY_NONE, key.name.len_bytes, len_bytes)
+    cdef Entry *fresh = <Entry *> heap_take(entries.store.heap, need)
+    if fresh == NULL:
+        raise entries.no_memory(need, word != NULL)
+    entry_write(fresh, TYPE_STRING, ENCODING_RAW, key.name, expiry_ms, len_bytes)
+
+    cdef Py_ssize_t kept_bytes = min(old.len_bytes, len_bytes)
+    if kept_bytes > 0:
+        memcpy(entry_mutable_bytes(fresh), old.at, <size_t> kept_bytes)
+    memset(entry_mutable_bytes(fresh) + kept_bytes, 0, <size_t> (len_bytes - kept_bytes))
+    fresh.flags |= ENTRY_EDITED
+    return entries.put_new(database, key, fresh, word)
+
+
 # Counts a hit or a miss.
 cdef inline Entry *_counted(Entries entries, int database, Key *key, Entry *entry, bint touches) except? NULL:
     if is_reported(entries, key):
@@ -377,6 +420,7 @@ cdef inline Entry *_counted(Entries entries, int database, Key *key, Entry *entr
         if touches:
             note_use(entries, database, key, entry, USE_READ)
         return entry
+
     entries.misses += 1
     if entries.on_missed is not None:
         entries.on_missed(database, span_bytes(key.name))
@@ -389,21 +433,26 @@ cdef class Entries:
     ):
         if databases < 1 or databases > 65536:
             raise ValueError(f"databases is {databases}, it must be 1 to 65536")
+
         self.shown_count = databases
         databases += hidden
         if len(hash_key) != 16:
             raise ValueError(f"hash key is {len(hash_key)} bytes, it must be 16")
+
         self.store.heap = heap_new()
         self.store.values.heap = self.store.heap
         self.reclaim.store = &self.store
         self.store.hash_key = hash_key_of(<const uint8_t *> PyBytes_AS_STRING(hash_key))
+
         self.databases = <Database **> calloc(2 * <size_t> databases, sizeof(Database *))
         if self.databases == NULL:
             raise MemoryError("no memory for the list of databases")
+
         self.database_count = databases
         self.cluster = cluster
         self.effects = effects
         self.observers = []
+
         self.heat.log_factor = 10
         self.heat.decay_minutes = 1
         self.heat.random_state = self.store.hash_key.second | 1
@@ -417,6 +466,7 @@ cdef class Entries:
                     reclaim_database(&self.reclaim, self.databases[number])
             reclaim_all(&self.reclaim)
             free(self.databases)
+
         tier_leave(self.reclaim.tier_space)
         heat_free(&self.heat)
         tags_free(&self.tags)
@@ -478,7 +528,9 @@ cdef class Entries:
         cdef Entry *entry = _live_entry(self, database, key)
         if entry == NULL or is_ready(entry):
             return entry
-        return self.tier.fetch(self, database, key, NULL) if is_cold(entry) else self.compressor.read(database, key, entry, NULL)
+        if is_cold(entry):
+            return self.tier.fetch(self, database, key, NULL)
+        return self.compressor.read(database, key, entry, NULL)
 
     cdef Entry *find_key(self, int database, Key *key) except? NULL:
         return _live_entry(self, database, key)
@@ -505,6 +557,7 @@ cdef class Entries:
             if is_compressed(entry):
                 return self.compressor.read(database, key, _counted(self, database, key, entry, touches), copy)
             entry = self.tier.fetch(self, database, key, copy)
+
         if copy[0] != NULL:
             _counted(self, database, key, _live_entry(self, database, key), touches)
             return entry
@@ -525,6 +578,7 @@ cdef class Entries:
     cdef int before_change(self, Database *database, uint32_t slot, Entry *entry) except -1:
         if _forbids_changes(self):
             _refuse("change")
+
         self.changes += 1
         if self.indexer is not None:
             self.indexer.key_changes(database, slot, entry)
@@ -559,17 +613,21 @@ cdef class Entries:
         cdef Entry *entry = word_entry(word[0])
         cdef Table *table = &database.table[key.slot]
         self.before_change(database, key.slot, entry)
+
         if entry.flags & ENTRY_HAS_EXPIRY:
             database_count_expiries(database, key.slot, -1)
         if entry.flags & ENTRY_TAGGED:
             self.remove_tag_meta(database, entry)
+
         if is_reported(self, key):
             self.report_replaced(database, key, entry, NULL, why)
         if why == GONE_DELETED:  # an expiry is no change of the write that has met it
             lift_guard(self)
+
         database_forget_fields(&self.store, database, entry)
         if database_has_parts(database):
             database_count_key(&self.store, database, key.slot, entry, NULL)
+
         table.used_bytes -= self.entry_held_bytes(entry)
         table_take_out(&self.store, table, key.hash, word)
         database.count -= 1
@@ -619,11 +677,13 @@ cdef class Entries:
             if table_insert(&self.store, table, key.hash, fresh) == NULL:
                 reclaim_entry(&self.reclaim, fresh)
                 raise MemoryError("no memory to grow a slot's table")
+
             self.changes += 1
             database.count += 1
             database.group_count[key.slot // GROUP_SLOTS] += 1
             if database_has_parts(database):
                 database_count_key(&self.store, database, key.slot, NULL, fresh)
+
             heat_begin(&self.heat, fresh, key.hash, database.count)
             self.used_hash = key.hash
             if is_reported(self, key):
@@ -643,22 +703,27 @@ cdef class Entries:
                     self.on_new(database.number, span_bytes(key.name))
             elif entry_type(old) != entry_type(fresh) and self.on_retyped is not None:
                 self.on_retyped(database.number, span_bytes(key.name))
+
             fresh.flags |= old.flags & ENTRY_TAGGED
             if old.flags & ENTRY_HAS_EXPIRY:
                 database_count_expiries(database, key.slot, -1)
+
             word_replace(word, fresh)
             if is_reported(self, key):
                 self.report_replaced(database, key, old, fresh, why)
             database_forget_fields(&self.store, database, old)
             if database_has_parts(database):
                 database_count_key(&self.store, database, key.slot, old, fresh)
+
             table.used_bytes -= self.entry_held_bytes(old)
             reclaim_entry(&self.reclaim, old)
+
         table.used_bytes += self.entry_held_bytes(fresh)
         lift_guard(self)
         fresh.epoch = self.epoch
         if self.indexer is not None:
             self.indexer.key_changes(database, key.slot, fresh)
+
         if fresh.flags & ENTRY_HAS_EXPIRY:
             database_count_expiries(database, key.slot, 1)
             self.account_expiry(database, key, entry_expiry_ms(fresh))
@@ -680,12 +745,14 @@ cdef class Entries:
         cdef Database *opened = self.databases[database] if self.databases[database] != NULL else self.open_database(database)
         cdef uint64_t *word = table_find(&opened.table[key.slot], key.hash, key.name)
         cdef Entry *entry = NULL
-        cdef size_t need, old_need
+        cdef size_t need
         cdef int64_t expiry = expire_ms
+
         if value.len_bytes >= VALUE_BYTES_MIN:
             return self.put_copied(database, key, value, expire_ms)
         if not fits_entry(key.name.len_bytes):
             raise OverflowError(f"a key of {key.name.len_bytes} bytes: 4 GiB is the limit")
+
         if word != NULL:
             entry = word_entry(word[0])
             self.before_change(opened, key.slot, entry)
@@ -693,33 +760,27 @@ cdef class Entries:
                 expiry = entry_expiry_ms(entry)
         elif expire_ms == EXPIRY_KEEP:
             expiry = EXPIRY_NONE
+
         need = entry_need(encoding, expiry != EXPIRY_NONE, key.name.len_bytes, value.len_bytes)
-        if word != NULL:
-            # If the layout and the block size stay the same, overwrite the value in place.
-            if (
-                entry.kind == (TYPE_STRING | encoding << 4)
-                and (expiry != EXPIRY_NONE) == (entry.flags & ENTRY_HAS_EXPIRY != 0)
-                and not self.is_expired(entry)
-            ):
-                old_need = entry_bytes(entry)
-                if (need == old_need) or (
-                    need <= SMALL_BYTES_MAX and old_need <= SMALL_BYTES_MAX and (need + 7) >> 3 == (old_need + 7) >> 3
-                ):
-                    if encoding == ENCODING_INT:
-                        entry_set_int64(entry, number)
-                    else:
-                        entry_set_raw_len(entry, value.len_bytes)
-                        memcpy(entry_mutable_bytes(entry), value.at, <size_t> value.len_bytes)
-                        entry.flags &= <uint8_t> ~(ENTRY_EDITED | ENTRY_INCOMPRESSIBLE)
-                    note_use(self, database, key, entry, USE_WRITE)
-                    if expiry != EXPIRY_NONE and expire_ms != EXPIRY_KEEP:
-                        entry_set_expiry_ms(entry, expiry)
-                        self.account_expiry(opened, key, expiry)
-                    count_edit(self, opened, key, entry, 0)
-                    return begun_anew(self, opened, entry, expire_ms)
+        if word != NULL and _has_same_block(entry, encoding, expiry != EXPIRY_NONE, need) and not self.is_expired(entry):
+            if encoding == ENCODING_INT:
+                entry_set_int64(entry, number)
+            else:
+                entry_set_raw_len(entry, value.len_bytes)
+                memcpy(entry_mutable_bytes(entry), value.at, <size_t> value.len_bytes)
+                entry.flags &= <uint8_t> ~(ENTRY_EDITED | ENTRY_INCOMPRESSIBLE)
+
+            note_use(self, database, key, entry, USE_WRITE)
+            if expiry != EXPIRY_NONE and expire_ms != EXPIRY_KEEP:
+                entry_set_expiry_ms(entry, expiry)
+                self.account_expiry(opened, key, expiry)
+            count_edit(self, opened, key, entry, 0)
+            return begun_anew(self, opened, entry, expire_ms)
+
         entry = <Entry *> heap_take(self.store.heap, need)
         if entry == NULL:
             raise self.no_memory(need, word != NULL)
+
         entry_write(entry, TYPE_STRING, encoding, key.name, expiry, value.len_bytes)
         if encoding == ENCODING_INT:
             entry_set_int64(entry, number)
@@ -736,56 +797,42 @@ cdef class Entries:
         cdef size_t need, old_need, spare = 0
         cdef Entry *moved
         cdef uint64_t before, grown_bytes = 0
+
         if not fits_entry(key.name.len_bytes) or not fits_entry(new_len_bytes):
             raise OverflowError(f"a key of {key.name.len_bytes} and a value of {new_len_bytes} bytes: 4 GiB is the limit of each")
         require_fit(self, database, key, <uint64_t> new_len_bytes, 0)
+
         if new_len_bytes >= VALUE_BYTES_MIN or (entry != NULL and entry_encoding(entry) == ENCODING_LARGE):
             return self.resize_value(opened, key, entry, new_len_bytes)
         if entry == NULL or entry_encoding(entry) == ENCODING_INT:
-            need = entry_need(
-                ENCODING_RAW, entry != NULL and entry.flags & ENTRY_HAS_EXPIRY != 0, key.name.len_bytes, new_len_bytes
-            )
-            word = NULL
-            old = span_of(NULL, 0)
-            if entry != NULL:
-                word = table_find(table, key.hash, key.name)
-                self.before_change(opened, key.slot, entry)
-                old = entry_string(entry, scratch)
-            moved = <Entry *> heap_take(self.store.heap, need)
-            if moved == NULL:
-                raise self.no_memory(need, word != NULL)
-            entry_write(
-                moved, TYPE_STRING, ENCODING_RAW, key.name, EXPIRY_NONE if entry == NULL else entry_expiry_ms(entry), new_len_bytes
-            )
-            if old.len_bytes > new_len_bytes:
-                old.len_bytes = new_len_bytes
-            if old.len_bytes > 0:
-                memcpy(entry_mutable_bytes(moved), old.at, <size_t> old.len_bytes)
-            memset(entry_mutable_bytes(moved) + old.len_bytes, 0, <size_t> (new_len_bytes - old.len_bytes))
-            moved.flags |= ENTRY_EDITED
-            return self.put_new(opened, key, moved, word)
+            return _resize_into_new(self, opened, key, entry, new_len_bytes)
+
         self.before_change(opened, key.slot, entry)
         old = entry_string(entry, scratch)
         entry.flags = <uint8_t> (entry.flags & ~ENTRY_INCOMPRESSIBLE | ENTRY_EDITED)
         if entry_encoding(entry) == ENCODING_ITEM:
             entry_item(entry).cas = 0
         note_use(self, database, key, entry, USE_WRITE)
+
         if old.len_bytes != new_len_bytes:
             word = table_find(table, key.hash, key.name)
             old_need = entry_bytes(entry)
             need = old_need - <size_t> old.len_bytes + <size_t> new_len_bytes
             if new_len_bytes > old.len_bytes and need > SMALL_BYTES_MAX and old_need > SMALL_BYTES_MAX:
                 spare = <size_t> new_len_bytes // 2  # a string that grows is likely to grow again
+
             before = heap_block_bytes(entry, old_need)
             moved = <Entry *> heap_resize(self.store.heap, entry, old_need, need, spare)
             if moved == NULL:
                 raise self.no_memory(need, True)
+
             entry = moved
             entry_set_raw_len(entry, new_len_bytes)
             grown_bytes = heap_block_bytes(entry, need) - before
             word_replace(word, entry)
             if new_len_bytes > old.len_bytes:
                 memset(entry_mutable_bytes(entry) + old.len_bytes, 0, <size_t> (new_len_bytes - old.len_bytes))
+
         count_edit(self, opened, key, entry, grown_bytes)
         return entry
 
@@ -794,16 +841,20 @@ cdef class Entries:
         cdef uint64_t *word = table_find(&opened.table[key.slot], key.hash, key.name)
         cdef size_t need
         cdef Entry *entry
+
         if len_bytes >= VALUE_BYTES_MIN:
             return self.put_own(database, key, self.new_value(len_bytes), EXPIRY_NONE)
         if not fits_entry(key.name.len_bytes) or not fits_entry(len_bytes):
             raise OverflowError(f"a key of {key.name.len_bytes} and a value of {len_bytes} bytes: 4 GiB is the limit of each")
+
         if word != NULL:
             self.before_change(opened, key.slot, word_entry(word[0]))
+
         need = entry_need(ENCODING_RAW, False, key.name.len_bytes, len_bytes)
         entry = <Entry *> heap_take(self.store.heap, need)
         if entry == NULL:
             raise self.no_memory(need, word != NULL)
+
         entry_write(entry, TYPE_STRING, ENCODING_RAW, key.name, EXPIRY_NONE, len_bytes)
         entry.flags |= ENTRY_EDITED
         return begun_anew(self, opened, self.put_new(opened, key, entry, word), EXPIRY_NONE)
@@ -815,6 +866,7 @@ cdef class Entries:
         cdef Value *value
         if not fits_entry(len_bytes):
             raise OverflowError(f"a value of {len_bytes} bytes: 4 GiB is the limit")
+
         value = value_new(&self.store.values, <size_t> len_bytes, <size_t> len_bytes)
         if value == NULL:
             raise MemoryError(f"no memory for a value of {len_bytes} bytes")
@@ -827,17 +879,21 @@ cdef class Entries:
         cdef int64_t expiry = expire_ms
         cdef size_t need
         cdef Entry *entry
+
         if not fits_entry(key.name.len_bytes) or not fits_entry(<Py_ssize_t> value.len_bytes):
             raise OverflowError(f"a key of {key.name.len_bytes} and a value of {value.len_bytes} bytes: 4 GiB is the limit of each")
         require_fit(self, database, key, value.len_bytes, 0)
+
         if word != NULL:
             self.before_change(opened, key.slot, word_entry(word[0]))
         if expire_ms == EXPIRY_KEEP:
             expiry = EXPIRY_NONE if word == NULL else entry_expiry_ms(word_entry(word[0]))
+
         need = entry_need(ENCODING_LARGE, expiry != EXPIRY_NONE, key.name.len_bytes, 0)
         entry = <Entry *> heap_take(self.store.heap, need)
         if entry == NULL:
             raise self.no_memory(need, word != NULL)
+
         entry_write(entry, TYPE_STRING, ENCODING_LARGE, key.name, expiry, 0)
         entry_set_object(entry, value)
         value_store(&self.store.values, value)
@@ -864,9 +920,11 @@ cdef class Entries:
         cdef Value *moved
         cdef bint shared
         cdef uint64_t before
+
         if entry != NULL:
             old = entry_string(entry, scratch)
         kept_bytes = min(<size_t> old.len_bytes, len_bytes)
+
         if entry == NULL or entry_encoding(entry) != ENCODING_LARGE:
             value = self.new_value(new_len_bytes)
             if kept_bytes > 0:
@@ -877,17 +935,20 @@ cdef class Entries:
             entry = self.put_own(database.number, key, value, EXPIRY_KEEP)
             entry.flags |= ENTRY_EDITED
             return entry
+
         self.before_change(database, key.slot, entry)
         entry.flags = <uint8_t> (entry.flags & ~ENTRY_INCOMPRESSIBLE | ENTRY_EDITED)
         note_use(self, database.number, key, entry, USE_WRITE)
         value = entry_value(entry)
         shared = value.pins > 0
         before = value_held_bytes(value)
+
         if len_bytes > value.room_bytes:
             # It is likely to grow again, so add 50 % of spare room, at most 1 MiB.
             room_bytes = len_bytes + min(len_bytes // 2, <size_t> APPEND_SPARE_BYTES_MAX)
         elif len_bytes >= value.room_bytes // 2:
             room_bytes = value.room_bytes
+
         if shared:  # copy on write, because readers have pinned the value
             moved = value_new(&self.store.values, room_bytes, room_bytes)
         elif room_bytes != value.room_bytes:
@@ -896,12 +957,14 @@ cdef class Entries:
             moved = value
         if moved == NULL:
             raise self.no_memory(room_bytes, True)
+
         if shared:
             moved.client_flags = value.client_flags
             copy_long(value_bytes(moved), value_bytes(value), kept_bytes)
             value_leave(&self.store.values, value)
             value_store(&self.store.values, moved)
             value_unpin(&self.store.values, moved)
+
         entry_set_object(entry, moved)
         moved.len_bytes = len_bytes
         moved.cas = 0
@@ -916,26 +979,31 @@ cdef class Entries:
         cdef Entry *moved
         cdef size_t need, old_need, offset
         cdef bint has = entry.flags & ENTRY_HAS_EXPIRY != 0
+
         self.before_change(opened, key.slot, entry)
         note_use(self, database, key, entry, USE_TTL)
+
         if has == (when_ms != EXPIRY_NONE):
             if has:
                 entry_set_expiry_ms(entry, when_ms)
                 self.account_expiry(opened, key, when_ms)
             count_edit(self, opened, key, entry, 0)
             return entry
+
         word = table_find(&opened.table[key.slot], key.hash, key.name)
         old_need = entry_bytes(entry)
         need = old_need - 8 if has else old_need + 8
         moved = <Entry *> heap_take(self.store.heap, need)
         if moved == NULL:
             raise self.no_memory(need, True)
+
         memcpy(moved, entry, 8)
         offset = entry_word_offset(entry)
         moved.flags ^= ENTRY_HAS_EXPIRY
         memcpy(<uint8_t *> moved + entry_word_offset(moved), <uint8_t *> entry + offset, old_need - offset)
         if not has:
             entry_set_expiry_ms(moved, when_ms)
+
         if entry_encoding(entry) == ENCODING_OBJECT or entry_encoding(entry) == ENCODING_LARGE:
             self.detach_value(opened, key, entry)
         elif is_cold(entry):
@@ -953,13 +1021,16 @@ cdef class Entries:
         cdef size_t need = entry_need(encoding, entry.flags & ENTRY_HAS_EXPIRY != 0, key.len_bytes, inline_bytes)
         cdef Heap *heap = self.store.heap
         cdef uint64_t used_bytes_max = heap.used_bytes_max
+
         heap.used_bytes_max = 0  # that limit is for what the running command writes
         cdef Entry *twin = <Entry *> heap_take(heap, need)
         heap.used_bytes_max = used_bytes_max
         if twin == NULL:
             raise self.no_memory(need, False)
+
         entry_write(twin, entry_type(entry), encoding, key, entry_expiry_ms(entry), inline_bytes)
-        twin.flags, twin.epoch = entry.flags, entry.epoch
+        twin.flags = entry.flags
+        twin.epoch = entry.epoch
         entry_set_recency(twin, entry_recency(entry))
         return twin
 
@@ -979,6 +1050,7 @@ cdef class Entries:
             if self.on_nothing_removed is not None:
                 self.on_nothing_removed(database, span_bytes(key.name))
             return False
+
         if self.on_removed is not None:
             self.on_removed(database, span_bytes(key.name))
         self.drop(opened, key, table_find(&opened.table[key.slot], key.hash, key.name), GONE_DELETED)
@@ -1008,10 +1080,12 @@ cdef class Entries:
             self.compressor.written(database.number, key, fresh)
         if not is_shown(self, database):
             return
+
         if self.namespaces is not None:
             self.namespaces.replaced(database.number, key, old, fresh, why)
             if self.namespaces.writer != NULL and (fresh != NULL or why == GONE_DELETED):
                 self.namespaces.written(database.number, key, fresh)
+
         if _is_sampled(self, key):
             if fresh == NULL or why != GONE_DELETED:
                 self.forecast.removed(database.number, key, old, why)

@@ -163,6 +163,7 @@ cdef void _repair_delivery_bits(Object *value) noexcept:
     cdef uint64_t cursor = 0
     cdef uint32_t index
     cdef bint more = True
+
     if value.type == TYPE_LIST:
         for index in range((<List *> value).directory.count):
             list_chunk(<List *> value, index).bits = value.polarity
@@ -195,17 +196,20 @@ cdef class _Large:
     cdef bint open(self, Keyspace keyspace, int database, uint32_t slot, Entry *entry, SnapshotSink sink) except -1:
         cdef Object *value = <Object *> entry_object(entry)
         cdef uint32_t index
+
         self.keyspace = keyspace
         self.header = <Entry *> malloc(entry_bytes(entry))
         if self.header == NULL:
             raise MemoryError("no memory for the key of a collection")
         memcpy(self.header, entry, entry_bytes(entry))
+
         if value.type == TYPE_LIST:
             self.words = list_words(<List *> value)
             self.word_count = (<List *> value).directory.count
             if self.words == NULL:
                 raise MemoryError("no memory for the directory of a list")
         self.count = object_count(value)
+
         if value.type == TYPE_STREAM:
             self.words = stream_words(<Stream *> value)
             self.word_count = (<Stream *> value).nodes.count
@@ -213,19 +217,23 @@ cdef class _Large:
                 raise MemoryError("no memory for the directory of a stream")
             self.count = 0
             for index in range(self.word_count):
-                self.count += word_count(self.words[index]) > 0
+                if word_count(self.words[index]) > 0:
+                    self.count += 1
             self.delivery.stream = stream_delivery_new(<Stream *> value)
             if self.delivery.stream == NULL:
                 raise MemoryError("no memory to note a stream's groups")
+
         if is_module_type(value.type):
             self.saver = new_saver(value)
             self.delivery.saver = <void *> self.saver
             self.count = 0
         elif value.spoiled == 0xFF:
             _repair_delivery_bits(value)
+
         if not delivery_begin(&self.delivery, value, sink.early_limit_bytes()):
             self.leave_stream()
             return False
+
         self.object = value
         self.database = database
         self.slot = slot
@@ -234,6 +242,7 @@ cdef class _Large:
             self.earliest_ms = (<Members *> value).table.root.next_expiry_ms
         if value.type == TYPE_STREAM and (<Stream *> value).idempotency != NULL:
             self.earliest_ms = 0  # see large_kind
+
         if self.saver is not None:
             self.begin_saver(sink)
         return True
@@ -251,11 +260,13 @@ cdef class _Large:
     # Delivers about budget_elements[0] elements. Returns 1 if there are more.
     cdef bint step(self, SnapshotSink sink, int64_t *budget_elements) except -1:
         cdef bint more
+
         if not self.announced:
             self.announced = True
             if self.tag_meta is not None:
                 sink.tag_meta(span_of(PyBytes_AS_STRING(self.tag_meta), PyBytes_GET_SIZE(self.tag_meta)))
             sink.begin_large(self.database, self.slot, self.header, self.count, self.earliest_ms)
+
         if self.saver is not None:
             more = self.step_saver(sink, budget_elements)
         elif self.object.type == TYPE_STREAM:
@@ -266,9 +277,11 @@ cdef class _Large:
             more = self.step_members(sink, budget_elements)
         if more:
             return True
+
         delivery_end(&self.delivery, self.object)
         self.leave_stream()
         self.object = NULL
+
         if self.given != self.count:
             raise RuntimeError(
                 f"key {span_bytes(entry_key(self.header))!r} had {self.count} elements and {self.given} were delivered"
@@ -285,6 +298,7 @@ cdef class _Large:
     cdef bint step_saver(self, SnapshotSink sink, int64_t *budget_elements) except -1:
         cdef ModuleSaver saver = self.saver
         cdef Buf piece
+
         while True:
             if saver.failed:
                 raise saver.error or self.fell_behind()
@@ -296,10 +310,12 @@ cdef class _Large:
                 self.saved_bytes += piece.used_bytes
                 if sink.full():
                     return True
+
             self.saved_bytes = saver.out.used_bytes = 0
             if saver.done:
                 saver.end()
                 return False
+
             if budget_elements[0] <= 0:
                 return True
             saver.done = not saver.step(budget_elements)
@@ -312,6 +328,7 @@ cdef class _Large:
         cdef Entry *found[GATHER_MAX]
         cdef Entry *member
         cdef uint32_t count, index
+
         while True:
             if self.delivery.failed:
                 raise self.fell_behind()
@@ -325,12 +342,14 @@ cdef class _Large:
                 self.early_at += (entry_bytes(member) + 7) & ~(<size_t> 7)
                 if sink.full():
                     budget_elements[0] = 0
+
             self.early_at = 0
             self.delivery.early_bytes = 0
             if self.walked:
                 return False
             if budget_elements[0] <= 0:
                 return True
+
             count = members_walk(<Members *> self.object, &self.cursor, found)
             self.walked = self.cursor == 0
             for index in range(count):
@@ -347,11 +366,13 @@ cdef class _Large:
         cdef const uint8_t *at
         cdef const uint8_t *after
         cdef Item item
+
         while self.word_at < self.word_count:
             if self.delivery.failed:
                 raise self.fell_behind()
             if budget_elements[0] <= 0:
                 return True
+
             chunk = <ListChunk *> word_block(self.words[self.word_at])
             at = chunk_bytes(chunk) + chunk.first
             while at < chunk_bytes(chunk) + chunk.end:
@@ -360,6 +381,7 @@ cdef class _Large:
                 self.given += 1
                 budget_elements[0] -= 1
                 at = after + back_bytes(after - at)
+
             self.word_at += 1
             list_release(self.keyspace.store.heap, <List *> self.object, &self.delivery, chunk)
             if sink.full():
@@ -371,11 +393,13 @@ cdef class _Large:
         cdef uint32_t live
         cdef int64_t piece, left
         cdef bint more
+
         while self.word_at < self.word_count:
             if self.delivery.failed:
                 raise self.fell_behind()
             if budget_elements[0] <= 0:
                 return True
+
             node = <StreamNode *> word_block(self.words[self.word_at])
             live = word_count(self.words[self.word_at])
             if live > 0:
@@ -386,11 +410,13 @@ cdef class _Large:
             stream_release(self.keyspace.store.heap, <Stream *> self.object, &self.delivery, node)
             if sink.full():
                 budget_elements[0] = 0
+
         while True:
             if self.delivery.failed:
                 raise self.fell_behind()
             if budget_elements[0] <= 0:
                 return True
+
             left = piece = min(budget_elements[0], <int64_t> PIECE_ELEMENTS)
             self.rest.used_bytes = 0
             more = write_stream_piece(
@@ -399,6 +425,7 @@ cdef class _Large:
             sink.rest(&self.rest)
             if not more:
                 return False
+
             budget_elements[0] -= piece - left
             if sink.full():
                 budget_elements[0] = 0
@@ -406,8 +433,10 @@ cdef class _Large:
     cdef int abandon(self) noexcept:
         cdef ListChunk *chunk
         cdef StreamNode *node
+
         if self.object == NULL:
             return 0
+
         # Release the chunks and nodes that were removed from the collection meanwhile. The last delivery frees them.
         while self.words != NULL and self.word_at < self.word_count and not self.delivery.blind:
             chunk = <ListChunk *> word_block(self.words[self.word_at])
@@ -418,6 +447,7 @@ cdef class _Large:
                     stream_release(self.keyspace.store.heap, <Stream *> self.object, &self.delivery, node)
             elif chunk.left:
                 list_release(self.keyspace.store.heap, <List *> self.object, &self.delivery, chunk)
+
         if self.saver is None:
             delivery_abandon(&self.delivery, self.object)
         else:
@@ -449,18 +479,22 @@ cdef class Snapshot(EntryObserver):
     def __cinit__(self, Keyspace keyspace not None, SnapshotSink sink not None, *, databases=None, slots=None):
         cdef int number
         cdef uint32_t slot
+
         self.keyspace = keyspace
         self.sink = sink
         self.larges = []
         self.flushes = set()
+
         self.all_slots = slots is None
         if slots is not None:
             for slot in slots:
                 keyspace.check_slot(slot)
                 self.chosen[slot >> 3] |= <uint8_t> (1 << (slot & 7))
+
         numbers = range(keyspace.database_count) if databases is None else sorted(set(databases))
         for number in numbers:
             keyspace.check_database(number)
+
         require_open()
         if not keyspace.snapshot_ready():
             raise SnapshotBusy(
@@ -468,12 +502,14 @@ cdef class Snapshot(EntryObserver):
                 if len(keyspace.observers) > 0
                 else "the snapshot epochs are being reset, try again in a moment"
             )
+
         if keyspace.tier is not None:
             self.cold = keyspace.tier.cold_values(keyspace, self.all_slots)
         for number in numbers:
             if keyspace.databases[number] != NULL and not self.pin(keyspace.databases[number], number):
                 self.release()
                 raise MemoryError("no memory to begin a snapshot")
+
         keyspace.epoch += 1
         self.epoch = keyspace.epoch
         keyspace.observers = [*keyspace.observers, self]
@@ -533,6 +569,7 @@ cdef class Snapshot(EntryObserver):
         cdef int index
         if not self.attached or not self.chooses(slot):
             return 0
+
         for index in range(self.pinned_count):
             if self.pinned[index] == database:
                 self.early += 1
@@ -565,6 +602,7 @@ cdef class Snapshot(EntryObserver):
         cdef _Large large
         cdef Entry *copy
         cdef bytes tag_meta = tag_meta_text(self.keyspace, database, entry) if entry.flags & ENTRY_TAGGED else None
+
         if is_cold(entry):
             return self.cold.add(self, number, slot, entry, tag_meta)
         if is_compressed(entry):
@@ -573,7 +611,11 @@ cdef class Snapshot(EntryObserver):
                 return self.deliver(sink, number, slot, copy, tag_meta)
             finally:
                 self.keyspace.free_copy(copy)
-        if _is_large(entry) and (sink is self.sink or (<Object *> entry_object(entry)).used_bytes > LARGE_BYTES):
+
+        if not _is_large(entry):
+            return self.deliver(sink, number, slot, entry, tag_meta)
+
+        if sink is self.sink or (<Object *> entry_object(entry)).used_bytes > LARGE_BYTES:
             large = _Large()
             if large.open(self.keyspace, number, slot, entry, self.sink):
                 large.tag_meta = tag_meta
@@ -632,6 +674,8 @@ cdef bint _step(Snapshot snapshot, int64_t budget_entries) except -1:
     cdef uint32_t found, index, following
     cdef Entry *entry
     cdef int cold
+    cdef bint only_cold_left
+
     while not snapshot.done:
         if len(snapshot.larges) > 0:
             if budget_entries <= 0 or (<_Large> snapshot.larges[0]).step(snapshot.sink, &budget_entries):
@@ -641,19 +685,24 @@ cdef bint _step(Snapshot snapshot, int64_t budget_entries) except -1:
             if snapshot.sink.full():  # it may hold a whole RESTORE, and would refuse the next entry
                 return True
             continue
+
         if snapshot.cold is not None:
             cold = snapshot.cold.step(snapshot, &budget_entries)
-            if cold == COLD_WAITS or (cold == COLD_READING and snapshot.at_database == snapshot.pinned_count):
+            only_cold_left = cold == COLD_READING and snapshot.at_database == snapshot.pinned_count
+            if cold == COLD_WAITS or only_cold_left:
                 snapshot.waits_for_disk = True
                 snapshot.sink.end_step()
             if cold == COLD_MORE or snapshot.waits_for_disk:
                 return True
+
         if snapshot.at_database == snapshot.pinned_count:
             snapshot.close()
             break
+
         if budget_entries <= 0:
             return True
         budget_entries -= 1
+
         database = snapshot.pinned[snapshot.at_database]
         following = 0
         if database.group_count[snapshot.at_slot // GROUP_SLOTS] == 0:
@@ -670,6 +719,7 @@ cdef bint _step(Snapshot snapshot, int64_t budget_entries) except -1:
                     budget_entries -= 1
                     if snapshot.sink.full():  # the entries delivered from this bucket are stamped, so the next step skips them
                         return True
+
         snapshot.at_position = following
         if following == 0:
             snapshot.at_slot += 1

@@ -74,11 +74,17 @@ cdef inline uint64_t _line_bytes(Segment *segment) noexcept nogil:
     return heap_lines_bytes(segment.line, segment.bucket_count)
 
 
+# 0: the way is vacant.
+cdef inline uint64_t _tag_at(const Bucket *bucket, int way) noexcept nogil:
+    return (bucket.control >> (8 * way)) & 0xFF
+
+
 cdef inline void _place(Bucket *line, uint32_t bucket_count, uint64_t word, uint64_t tag, uint64_t **at) noexcept nogil:
     cdef uint32_t index = <uint32_t> (((word >> 48) * bucket_count) >> 16)
     cdef Bucket *bucket
     cdef uint64_t vacant
     cdef int way
+
     while True:
         bucket = &line[index]
         vacant = match_tag(bucket.control, 0)
@@ -88,6 +94,7 @@ cdef inline void _place(Bucket *line, uint32_t bucket_count, uint64_t word, uint
             bucket.word[way] = word
             at[0] = &bucket.word[way]
             return
+
         if bucket.control >> 56 != 255:
             bucket.control += (<uint64_t> 1) << 56
         index += 1
@@ -109,11 +116,13 @@ cdef bint _resize(Store *store, Table *table, Segment *segment, uint32_t bucket_
     cdef uint64_t tag
     cdef uint64_t *at
     cdef uint64_t only = 0
+
     if bucket_count > 0:
         line = <Bucket *> heap_take_lines(store.heap, bucket_count)
         if line == NULL:
             return False
         memset(line, 0, <size_t> bucket_count * 64)
+
     table.used_bytes -= _line_bytes(segment)
     if old_count == 0:
         if segment.count == 1:
@@ -121,7 +130,7 @@ cdef bint _resize(Store *store, Table *table, Segment *segment, uint32_t bucket_
     else:
         for index in range(old_count):
             for way in range(BUCKET_WAYS):
-                tag = (old[index].control >> (8 * way)) & 0xFF
+                tag = _tag_at(&old[index], way)
                 if tag == 0:
                     continue
                 if bucket_count == 0:
@@ -129,6 +138,7 @@ cdef bint _resize(Store *store, Table *table, Segment *segment, uint32_t bucket_
                 else:
                     _place(line, bucket_count, old[index].word[way], tag, &at)
         heap_give_lines(store.heap, old, old_count)
+
     segment.line = line if bucket_count > 0 else <Bucket *> only
     segment.bucket_count = <uint16_t> bucket_count
     table.used_bytes += _line_bytes(segment)
@@ -139,11 +149,13 @@ cdef Segment *_segment_new(Store *store, Table *table, uint32_t bucket_count, in
     cdef Segment *segment = <Segment *> heap_take(store.heap, sizeof(Segment))
     if segment == NULL:
         return NULL
+
     memset(segment, 0, sizeof(Segment))
     segment.line = <Bucket *> heap_take_lines(store.heap, bucket_count)
     if segment.line == NULL:
         heap_give(store.heap, segment, sizeof(Segment))
         return NULL
+
     memset(segment.line, 0, <size_t> bucket_count * 64)
     segment.bucket_count = <uint16_t> bucket_count
     segment.depth = <uint8_t> depth
@@ -168,6 +180,7 @@ cdef bint _split(Store *store, Table *table, Segment *segment, uint64_t hash) no
     cdef int depth = segment.depth + 1
     cdef int old_depth = table.root.depth
     cdef bint rooted = table.root.bucket_count != DIRECTORY
+    cdef bint needs_directory = rooted or depth > old_depth
     cdef Segment **places
     cdef Segment **old_places
     cdef Segment *halves[2]
@@ -176,23 +189,28 @@ cdef bint _split(Store *store, Table *table, Segment *segment, uint64_t hash) no
     cdef uint64_t *at
     cdef uint32_t index, from_place, place_count
     cdef int way, side
+
     # 1. Allocate a directory that is deep enough, and the two halves.
     if rooted:
         old_depth = 0
-    if rooted or depth > old_depth:
+    if needs_directory:
         places = <Segment **> heap_take(store.heap, _directory_bytes(depth))
         if places == NULL:
             return False
     else:
         places = <Segment **> table.root.line
+
     halves[0] = _segment_new(store, table, SEGMENT_BUCKETS_MIN, depth, segment.next_expiry_ms)
-    halves[1] = _segment_new(store, table, SEGMENT_BUCKETS_MIN, depth, segment.next_expiry_ms) if halves[0] != NULL else NULL
+    halves[1] = NULL
+    if halves[0] != NULL:
+        halves[1] = _segment_new(store, table, SEGMENT_BUCKETS_MIN, depth, segment.next_expiry_ms)
     if halves[1] == NULL:
         if halves[0] != NULL:
             _segment_delete(store, table, halves[0])
-        if rooted or depth > old_depth:
+        if needs_directory:
             heap_give(store.heap, places, _directory_bytes(depth))
         return False
+
     # 2. Distribute the words. Prefetch a later bucket's entries while hashing this one's. A key may end in the second line.
     for index in range(segment.bucket_count):
         if index + SPLIT_AHEAD_BUCKETS < segment.bucket_count:
@@ -200,23 +218,27 @@ cdef bint _split(Store *store, Table *table, Segment *segment, uint64_t hash) no
                 word = segment.line[index + SPLIT_AHEAD_BUCKETS].word[way]
                 __builtin_prefetch(word_entry(word))
                 __builtin_prefetch(<char *> word_entry(word) + KEY_END_BYTES)
+
         bucket = &segment.line[index]
         for way in range(BUCKET_WAYS):
-            if (bucket.control >> (8 * way)) & 0xFF == 0:
+            if _tag_at(bucket, way) == 0:
                 continue
             entry_hash = _hash_of_word(store, bucket.word[way])
             side = <int> ((entry_hash >> (64 - depth)) & 1)
             word = (bucket.word[way] & 0x0000FFFFFFFFFFFFULL) | ((entry_hash << depth) >> 48) << 48
+
             if halves[side].count + 1 > _capacity(halves[side].bucket_count):
                 # A very uneven split (about 1 in 2**40) has filled this half, so grow it.
                 if not _resize(store, table, halves[side], halves[side].bucket_count + halves[side].bucket_count // 2):
                     _segment_delete(store, table, halves[0])
                     _segment_delete(store, table, halves[1])
-                    if rooted or depth > old_depth:
+                    if needs_directory:
                         heap_give(store.heap, places, _directory_bytes(depth))
                     return False
+
             _place(halves[side].line, halves[side].bucket_count, word, hash_tag(entry_hash), &at)
             halves[side].count += 1
+
     # 3. Update the directory.
     if rooted:
         places[0] = halves[0]
@@ -227,6 +249,7 @@ cdef bint _split(Store *store, Table *table, Segment *segment, uint64_t hash) no
         table.root.bucket_count = DIRECTORY
         table.root.depth = 1
         return True
+
     if depth > old_depth:
         old_places = <Segment **> table.root.line
         for index in range((<uint32_t> 1) << depth):
@@ -236,8 +259,11 @@ cdef bint _split(Store *store, Table *table, Segment *segment, uint64_t hash) no
         heap_give(store.heap, old_places, _directory_bytes(old_depth))
         table.root.line = <Bucket *> places
         table.root.depth = <uint8_t> depth
+
     place_count = (<uint32_t> 1) << (table.root.depth - depth)
-    from_place = <uint32_t> ((hash >> (64 - segment.depth)) << (table.root.depth - segment.depth)) if segment.depth > 0 else 0
+    from_place = 0
+    if segment.depth > 0:
+        from_place = <uint32_t> ((hash >> (64 - segment.depth)) << (table.root.depth - segment.depth))
     for index in range(place_count):
         places[from_place + index] = halves[0]
         places[from_place + place_count + index] = halves[1]
@@ -245,18 +271,28 @@ cdef bint _split(Store *store, Table *table, Segment *segment, uint64_t hash) no
     return True
 
 
+# Places a word of another segment into a root, with the window that it has there.
+cdef inline void _place_in_root(Store *store, Segment *root, uint64_t word) noexcept nogil:
+    cdef uint64_t entry_hash
+    cdef uint64_t *at
+    if word == 0:
+        return
+
+    entry_hash = _hash_of_word(store, word)
+    word = (word & 0x0000FFFFFFFFFFFFULL) | (entry_hash >> 48) << 48
+    _place(root.line, root.bucket_count, word, hash_tag(entry_hash), &at)
+
+
 # Merges all segments of a sparse directory into one.
 cdef void _collapse(Store *store, Table *table) noexcept nogil:
     cdef Segment joined
     cdef Segment **places = <Segment **> table.root.line
     cdef Segment *segment
-    cdef uint64_t word, entry_hash
-    cdef uint64_t *at
-    cdef uint32_t place, index, place_count = (<uint32_t> 1) << table.root.depth
+    cdef uint32_t place, index
+    cdef uint32_t place_count = (<uint32_t> 1) << table.root.depth
+    cdef uint32_t want = max(_buckets_for(table.root.count + 1), <uint32_t> 1)
     cdef int way
-    cdef uint32_t want = _buckets_for(table.root.count + 1)
-    if want == 0:
-        want = 1
+
     memset(&joined, 0, sizeof(Segment))
     joined.line = <Bucket *> heap_take_lines(store.heap, want)
     if joined.line == NULL:
@@ -265,17 +301,17 @@ cdef void _collapse(Store *store, Table *table) noexcept nogil:
     joined.bucket_count = <uint16_t> want
     joined.count = table.root.count
     joined.next_expiry_ms = table.root.next_expiry_ms
+
     place = 0
     while place < place_count:
         segment = places[place]
         place += (<uint32_t> 1) << (table.root.depth - segment.depth)
-        for index in range(max(segment.bucket_count, 1)):
-            for way in range(BUCKET_WAYS if segment.bucket_count > 0 else 1):
-                word = segment.line[index].word[way] if segment.bucket_count > 0 else <uint64_t> segment.line
-                if word != 0:
-                    entry_hash = _hash_of_word(store, word)
-                    word = (word & 0x0000FFFFFFFFFFFFULL) | (entry_hash >> 48) << 48
-                    _place(joined.line, want, word, hash_tag(entry_hash), &at)
+        if segment.bucket_count == 0:
+            _place_in_root(store, &joined, <uint64_t> segment.line)
+        for index in range(segment.bucket_count):
+            for way in range(BUCKET_WAYS):
+                _place_in_root(store, &joined, segment.line[index].word[way])
+
     table_dismantle(store, table)
     table.root = joined
     table.used_bytes += _line_bytes(&table.root)
@@ -294,21 +330,25 @@ cdef void table_reserve(Store *store, Table *table, uint32_t count) noexcept nog
     cdef int depth = 0
     cdef uint32_t place, bucket_count = SEGMENT_BUCKETS_MIN
     cdef Segment **places
+
     while count >> depth > _capacity(SEGMENT_BUCKETS_MAX) and depth < DEPTH_MAX:
         depth += 1
     if depth == 0:
         _reserve_root(store, table, count)
         return
+
     if count >> depth > _capacity(SEGMENT_BUCKETS_MIN):  # use one of the two sizes that growth produces, because they fill an arena
         bucket_count = SEGMENT_BUCKETS_MAX
     places = <Segment **> heap_take(store.heap, _directory_bytes(depth))
     if places == NULL:
         return
+
     memset(places, 0, _directory_bytes(depth))
     table.used_bytes += heap_block_bytes(places, _directory_bytes(depth))
     table.root.line = <Bucket *> places
     table.root.bucket_count = DIRECTORY
     table.root.depth = <uint8_t> depth
+
     for place in range((<uint32_t> 1) << depth):
         places[place] = _segment_new(store, table, bucket_count, depth, 0)
         if places[place] == NULL:
@@ -321,6 +361,7 @@ cdef uint64_t *table_insert(Store *store, Table *table, uint64_t hash, Entry *en
     cdef uint64_t word
     cdef uint64_t *at
     cdef uint32_t bucket_count, more
+
     if segment.bucket_count == 0 and segment.count == 0:
         word = ((hash << segment.depth) >> 48) << 48 | entry_bits(entry)
         segment.line = <Bucket *> word
@@ -328,6 +369,7 @@ cdef uint64_t *table_insert(Store *store, Table *table, uint64_t hash, Entry *en
         if segment != &table.root:
             table.root.count += 1
         return <uint64_t *> &segment.line
+
     bucket_count = segment.bucket_count
     if segment.count + 1 > _capacity(bucket_count):
         more = _grown(bucket_count)
@@ -337,6 +379,7 @@ cdef uint64_t *table_insert(Store *store, Table *table, uint64_t hash, Entry *en
             return table_insert(store, table, hash, entry)
         if more >= DIRECTORY or not _resize(store, table, segment, more):
             return NULL
+
     word = ((hash << segment.depth) >> 48) << 48 | entry_bits(entry)
     _place(segment.line, segment.bucket_count, word, hash_tag(hash), &at)
     segment.count += 1
@@ -351,6 +394,7 @@ cdef void segment_shrink(Store *store, Table *table, Segment *segment) noexcept 
         return
     if segment.count == 0:
         segment.next_expiry_ms = 0
+
     want = _buckets_for(segment.count)
     # Shrink only below 40 % of capacity, so that a table near the threshold is not rebuilt constantly.
     if segment.count == 1 or segment.count * 5 < _capacity(segment.bucket_count) * 2:
@@ -362,19 +406,24 @@ cdef void segment_take_out(Table *table, Segment *segment, uint64_t *word) noexc
     cdef Bucket *bucket
     cdef uint32_t home, at
     cdef int way
+
     segment.count -= 1
     if segment != &table.root:
         table.root.count -= 1
+
     if segment.bucket_count == 0:
         segment.line = NULL
         segment.next_expiry_ms = 0
         return
+
     bucket = <Bucket *> (<uint64_t> word & ~(<uint64_t> 63))
     at = <uint32_t> (bucket - segment.line)
     way = <int> (word - bucket.word)
     home = <uint32_t> (((word[0] >> 48) * segment.bucket_count) >> 16)
+
     bucket.control &= ~((<uint64_t> 0xFF) << (8 * way))
     word[0] = 0
+
     while home != at:
         # A saturated count (255) is no longer exact, so it stays until the segment is rebuilt.
         if segment.line[home].control >> 56 != 255:
@@ -425,16 +474,18 @@ cdef uint32_t _gather_home(Segment *segment, uint32_t home, uint64_t first, uint
     cdef uint64_t window
     cdef Bucket *bucket
     cdef int way
+
     for _probed in range(bucket_count):
         bucket = &segment.line[index]
         for way in range(BUCKET_WAYS):
-            if (bucket.control >> (8 * way)) & 0xFF == 0:
+            if _tag_at(bucket, way) == 0:
                 continue
             window = bucket.word[way] >> 48
             if first <= window < end and (window * bucket_count) >> 16 == home:
                 if found < room:
                     into[found] = bucket.word[way]
                 found += 1
+
         if bucket.control >> 56 == 0:
             break
         index += 1
@@ -448,19 +499,23 @@ cdef uint32_t table_gather(Table *table, uint32_t position, uint64_t *into, uint
     cdef uint32_t bucket_count = segment.bucket_count
     cdef uint32_t home, found
     cdef uint64_t window, end = 1 << 16, prefix
+
     if bucket_count == 0:
         if segment.count == 1:
             if room > 0:
                 into[0] = <uint64_t> segment.line
             return 1
         return 0
+
     window = (<uint32_t> (position << segment.depth)) >> 16
     home = <uint32_t> ((window * bucket_count) >> 16)
     prefix = (<uint64_t> position >> (32 - segment.depth)) << (32 - segment.depth)
     if home + 1 < bucket_count:
         end = ((<uint64_t> (home + 1) << 16) + bucket_count - 1) // bucket_count
         next_position[0] = <uint32_t> (prefix | end << (16 - segment.depth))
+
     found = _gather_home(segment, home, 0, end, into, room)
+
     # If a client scans and deletes while others add keys, the entries pile up at the end of the hash range and share one bucket.
     # Return such a bucket in parts, each a range of the hash.
     if found > room:
@@ -478,9 +533,11 @@ cdef void table_leave(Store *store, Table *table, uint32_t position, uint32_t ne
     cdef uint32_t first, index
     if table.root.bucket_count != DIRECTORY:
         return
+
     segment = places[position >> (32 - table.root.depth)]
     if next_position != 0 and places[next_position >> (32 - table.root.depth)] == segment:
         return
+
     first = (position >> (32 - segment.depth)) << (table.root.depth - segment.depth)
     for index in range((<uint32_t> 1) << (table.root.depth - segment.depth)):
         places[first + index] = NULL
@@ -491,6 +548,7 @@ cdef void table_dismantle(Store *store, Table *table) noexcept nogil:
     cdef Segment **places
     cdef Segment *segment
     cdef uint32_t place = 0
+
     if table.root.bucket_count == DIRECTORY:
         places = <Segment **> table.root.line
         while place < (<uint32_t> 1) << table.root.depth:
@@ -505,6 +563,7 @@ cdef void table_dismantle(Store *store, Table *table) noexcept nogil:
     elif table.root.bucket_count > 0:
         table.used_bytes -= _line_bytes(&table.root)
         heap_give_lines(store.heap, table.root.line, table.root.bucket_count)
+
     memset(&table.root, 0, sizeof(Segment))
 
 
@@ -514,19 +573,22 @@ cdef uint64_t table_random(Table *table, uint64_t random) noexcept nogil:
     cdef uint64_t state = random * <uint64_t> 0x9E3779B97F4A7C15 | 1
     cdef uint32_t index
     cdef int way
+
     while True:
         # xorshift64 is good enough here, and the caller's seed determines the result.
         state ^= state << 13
         state ^= state >> 7
         state ^= state << 17
+
         segment = table_segment(table, state)
         if segment.count == 0:
             continue
         if segment.bucket_count == 0:
             return <uint64_t> segment.line
+
         index = <uint32_t> (((state & 0xFFFFFFFFULL) * segment.bucket_count) >> 32)
         way = <int> ((state >> 40) % BUCKET_WAYS)
-        if (segment.line[index].control >> (8 * way)) & 0xFF != 0:
+        if _tag_at(&segment.line[index], way) != 0:
             return segment.line[index].word[way]
 
 
@@ -537,6 +599,7 @@ cdef uint64_t table_held_bytes(Table *table) noexcept nogil:
     cdef uint64_t held_bytes
     if table.root.bucket_count != DIRECTORY:
         return _line_bytes(&table.root)
+
     places = <Segment **> table.root.line
     held_bytes = heap_block_bytes(places, _directory_bytes(table.root.depth))
     while place < (<uint32_t> 1) << table.root.depth:
@@ -553,13 +616,16 @@ cdef Segment *_move_segment(Mover *mover, Table *table, Segment *segment, uint32
     cdef Segment **places
     cdef Segment *fresh
     cdef uint32_t first, index
+
     if segment.bucket_count > 0:
         segment.line = <Bucket *> move_lines(mover, segment.line, segment.bucket_count)
     if segment == &table.root:
         return segment
+
     if position == 0:
         table.root.line = <Bucket *> move_block(mover, table.root.line, _directory_bytes(table.root.depth))
     places = <Segment **> table.root.line
+
     fresh = <Segment *> move_block(mover, segment, sizeof(Segment))
     if fresh != segment:
         first = (position >> (32 - fresh.depth)) << (table.root.depth - fresh.depth)
@@ -570,13 +636,18 @@ cdef Segment *_move_segment(Mover *mover, Table *table, Segment *segment, uint32
 
 # Visits the words from number[0] on, eight to a bucket. Most entries are never read: their addresses show that they stay.
 cdef bint _visit_words(Mover *mover, Segment *segment, uint32_t *number, visit_fn visit, void *context) noexcept:
-    cdef uint64_t *words = <uint64_t *> segment.line if segment.bucket_count > 0 else <uint64_t *> &segment.line - 1
-    cdef uint32_t end = 8 * <uint32_t> segment.bucket_count if segment.bucket_count > 0 else 2
+    cdef uint64_t *words = <uint64_t *> segment.line
+    cdef uint32_t end = 8 * <uint32_t> segment.bucket_count
     cdef uint32_t found[8 * COMPACTED_BUCKETS]
     cdef uint32_t at, batch_end, count, seen
+    if segment.bucket_count == 0:  # the only word counts as the first of a bucket, behind its control word
+        words = <uint64_t *> &segment.line - 1
+        end = 2
+
     while number[0] < end:
         if mover.budget_ns <= 0:
             return True
+
         batch_end = min(number[0] + 8 * COMPACTED_BUCKETS, end)
         count = seen = 0
         for at in range(number[0], batch_end):
@@ -587,10 +658,12 @@ cdef bint _visit_words(Mover *mover, Segment *segment, uint32_t *number, visit_f
                     __builtin_prefetch(block_arena(word_entry(words[at])))
                     found[count] = at
                     count += 1
+
         for at in range(count):
             number[0] = found[at]
             if (at > 0 and mover.budget_ns <= 0) or visit(mover, context, &words[found[at]]):
                 return True
+
         mover.budget_ns -= VISIT_NS + 3 * seen
         mover.stayed_count += seen - count
         number[0] = batch_end
@@ -600,6 +673,7 @@ cdef bint _visit_words(Mover *mover, Segment *segment, uint32_t *number, visit_f
 cdef bint table_compact(Mover *mover, Table *table, Progress *progress, visit_fn visit, void *context) noexcept:
     cdef Segment *segment
     cdef uint32_t following
+
     while mover.budget_ns > 0:
         segment = table_segment_at(table, <uint32_t> progress.position, &following)
         if progress.subpart == 0:
@@ -607,6 +681,7 @@ cdef bint table_compact(Mover *mover, Table *table, Progress *progress, visit_fn
             progress.subpart = 1
         if visit != NULL and _visit_words(mover, segment, &progress.part, visit, context):
             return True
+
         if following == 0:
             return False
         progress.position = following

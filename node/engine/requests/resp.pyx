@@ -62,15 +62,17 @@ cdef int resp_prefixed(Buf *out, uint8_t prefix, int64_t value) except -1:
     cdef Py_ssize_t length
     if out.cap_bytes - out.used_bytes < 32:
         buf_grow(out, 32)
+
     at = out.data + out.used_bytes
     at[0] = prefix
     if 0 <= value <= 9:
-        at[1] = 48 + <uint8_t> value
+        at[1] = c"0" + <uint8_t> value
         length = 1
     else:
         length = int64_to_bytes(value, at + 1)
-    at[length + 1] = 13
-    at[length + 2] = 10
+
+    at[length + 1] = c"\r"
+    at[length + 2] = c"\n"
     out.used_bytes += length + 3
     return 0
 
@@ -80,23 +82,25 @@ cdef int resp_bulk(Buf *out, Span value) except -1:
     cdef Py_ssize_t length
     if out.cap_bytes - out.used_bytes < value.len_bytes + 32:
         buf_grow(out, value.len_bytes + 32)
+
     at = out.data + out.used_bytes
-    at[0] = 36
+    at[0] = c"$"
     if value.len_bytes <= 9:
-        at[1] = 48 + <uint8_t> value.len_bytes
+        at[1] = c"0" + <uint8_t> value.len_bytes
         length = 2
     elif value.len_bytes <= 99:
-        at[1] = 48 + <uint8_t> (value.len_bytes // 10)
-        at[2] = 48 + <uint8_t> (value.len_bytes % 10)
+        at[1] = c"0" + <uint8_t> (value.len_bytes // 10)
+        at[2] = c"0" + <uint8_t> (value.len_bytes % 10)
         length = 3
     else:
         length = 1 + int64_to_bytes(value.len_bytes, at + 1)
-    at[length] = 13
-    at[length + 1] = 10
+
+    at[length] = c"\r"
+    at[length + 1] = c"\n"
     copy_short(at + length + 2, value.at, <size_t> value.len_bytes)
     at += length + 2 + value.len_bytes
-    at[0] = 13
-    at[1] = 10
+    at[0] = c"\r"
+    at[1] = c"\n"
     out.used_bytes += length + 4 + value.len_bytes
     return 0
 
@@ -106,12 +110,14 @@ cdef int resp_line(Buf *out, uint8_t prefix, Span text) except -1:
     cdef uint8_t *at
     if out.cap_bytes - out.used_bytes < text.len_bytes + 3:
         buf_grow(out, text.len_bytes + 3)
+
     at = out.data + out.used_bytes
     at[0] = prefix
     for index in range(text.len_bytes):
-        at[index + 1] = 32 if text.at[index] == 13 or text.at[index] == 10 else text.at[index]
-    at[text.len_bytes + 1] = 13
-    at[text.len_bytes + 2] = 10
+        at[index + 1] = c" " if text.at[index] in (c"\r", c"\n") else text.at[index]
+
+    at[text.len_bytes + 1] = c"\r"
+    at[text.len_bytes + 2] = c"\n"
     out.used_bytes += text.len_bytes + 3
     return 0
 
@@ -120,7 +126,7 @@ cdef int resp_double(Buf *out, int resp, double value) except -1:
     """RESP3 `,`; in RESP2 the same text as a bulk string."""
     cdef uint8_t text[DOUBLE_TEXT_BYTES]
     cdef Span words = span_of(text, double_to_bytes(value, text))
-    return resp_line(out, 44, words) if resp >= 3 else resp_bulk(out, words)
+    return resp_line(out, c",", words) if resp >= 3 else resp_bulk(out, words)
 
 
 # ------------------------------------------------------------------------------------------------ reading
@@ -170,6 +176,7 @@ cdef void parser_drop_arrived(Parser *parser, Values *values) noexcept:
     while item != end:
         value_unpin(values, item.value)
         item += 1
+
     buf_free(&parser.arrived)
     parser.arrived_next = -1
     if parser.arriving != NULL:
@@ -193,6 +200,7 @@ cdef inline int _push(Parser *parser, Py_ssize_t offset, Py_ssize_t len_bytes) e
     cdef Py_ssize_t cap
     cdef Span *moved
     cdef Py_ssize_t place = parser.argv_base + parser.argc
+
     if place == parser.argv_cap:
         cap = 16 if parser.argv_cap == 0 else parser.argv_cap * 2
         moved = <Span *> realloc(parser.argv, <size_t> cap * sizeof(Span))
@@ -200,6 +208,7 @@ cdef inline int _push(Parser *parser, Py_ssize_t offset, Py_ssize_t len_bytes) e
             raise MemoryError("no memory for the arguments of a command")
         parser.argv = moved
         parser.argv_cap = cap
+
     parser.argv[place].at = <const uint8_t *> offset
     parser.argv[place].len_bytes = len_bytes
     parser.argc += 1
@@ -236,14 +245,18 @@ cdef inline Py_ssize_t _number_line(Span input, Py_ssize_t start, int64_t *value
     cdef Py_ssize_t end = input.len_bytes
     cdef int64_t total = 0
     cdef const uint8_t *cr
-    cdef Py_ssize_t stop = start + 9 if start + 9 < end else end
-    while index < stop and 48 <= at[index] <= 57:
-        total = total * 10 + (at[index] - 48)
+    cdef Py_ssize_t stop = min(start + 9, end)
+
+    while index < stop and c"0" <= at[index] <= c"9":
+        total = total * 10 + (at[index] - c"0")
         index += 1
-    if index > start and index + 1 < end and at[index] == 13 and (at[start] != 48 or index == start + 1):
-        value[0] = total
-        return index + 2
-    cr = <const uint8_t *> memchr(at + start, 13, <size_t> (end - start)) if end > start else NULL
+
+    if index > start and index + 1 < end and at[index] == c"\r":
+        if at[start] != c"0" or index == start + 1:  # no leading zero
+            value[0] = total
+            return index + 2
+
+    cr = <const uint8_t *> memchr(at + start, c"\r", <size_t> (end - start)) if end > start else NULL
     if cr == NULL or cr + 1 >= at + end:
         return 0
     if not span_to_int64(span_of(at + start, cr - at - start), value):
@@ -259,36 +272,41 @@ cdef inline void _short_arguments(Parser *parser, Span input, const ParserLimits
     cdef const uint8_t *text
     cdef Py_ssize_t room = parser.argv_cap - parser.argv_base
     cdef Py_ssize_t count = parser.argc
-    cdef Py_ssize_t most = parser.expected if parser.expected < room else room
+    cdef Py_ssize_t most = min(parser.expected, room)
     cdef Py_ssize_t total = 0
     cdef Span *into = parser.argv + parser.argv_base + count
     cdef uint32_t len_bytes, digit
-    while count < most and end - at >= 5 and at[0] == 36:
-        len_bytes = <uint32_t> at[1] - 48
+
+    while count < most and end - at >= 5 and at[0] == c"$":
+        len_bytes = <uint32_t> at[1] - c"0"
         if len_bytes > 9:
             break
-        if at[2] == 13:
+
+        if at[2] == c"\r":
             text = at + 4
         else:
-            digit = <uint32_t> at[2] - 48
+            digit = <uint32_t> at[2] - c"0"
             if digit > 9 or len_bytes == 0:
                 break
             len_bytes = len_bytes * 10 + digit
             text = at + 5
-            if at[3] != 13:
-                digit = <uint32_t> at[3] - 48
-                if digit > 9 or at[4] != 13 or text == end:
+            if at[3] != c"\r":
+                digit = <uint32_t> at[3] - c"0"
+                if digit > 9 or at[4] != c"\r" or text == end:
                     break
                 len_bytes = len_bytes * 10 + digit
                 text += 1
+
         if <Py_ssize_t> len_bytes > limits.bulk_len_max or end - text < <Py_ssize_t> len_bytes + 2:
             break
+
         into.at = <const uint8_t *> (text - input.at)
         into.len_bytes = len_bytes
         into += 1
         count += 1
         total += len_bytes
         at = text + len_bytes + 2
+
     parser.argc = count
     parser.argv_bytes += total
     parser.at_bytes = at - input.at
@@ -300,11 +318,13 @@ cdef int parser_step(Parser *parser, Span input, const ParserLimits *limits) exc
     cdef Py_ssize_t next_at
     cdef int64_t number = 0
     cdef const uint8_t *cr
+
     if parser.expected < 0:
         if end == 0:
             return PARSE_MORE
-        if at[0] != 42:
+        if at[0] != c"*":
             return _inline(parser, input, limits)
+
         next_at = _number_line(input, 1, &number)
         if next_at == 0:
             if end > limits.inline_max_bytes:
@@ -312,25 +332,29 @@ cdef int parser_step(Parser *parser, Span input, const ParserLimits *limits) exc
             return PARSE_MORE
         if next_at < 0 or number > limits.argc_max:
             return _broken(parser, "Protocol error: invalid multibulk length")
+
         parser.at_bytes = next_at
         if number <= 0:
             return PARSE_EMPTY
         parser.expected = <Py_ssize_t> number
+
     if parser.bulk_len < 0 and parser.arrived_next < 0:
         _short_arguments(parser, input, limits)
+
     while parser.argc < parser.expected:
         if parser.bulk_len < 0:
             if parser.at_bytes >= end:
                 return PARSE_MORE
-            if at[parser.at_bytes] != 36:
+            if at[parser.at_bytes] != c"$":
                 # Redis waits for the whole line before it complains; so do we.
-                cr = <const uint8_t *> memchr(at + parser.at_bytes, 13, <size_t> (end - parser.at_bytes))
+                cr = <const uint8_t *> memchr(at + parser.at_bytes, c"\r", <size_t> (end - parser.at_bytes))
                 if cr == NULL or cr + 1 >= at + end:
                     if end - parser.at_bytes > limits.inline_max_bytes:
                         return _broken(parser, "Protocol error: too big bulk count string")
                     return PARSE_MORE
                 parser.error_byte = at[parser.at_bytes]
                 return _broken(parser, "Protocol error: expected '$', got '%c'")
+
             next_at = _number_line(input, parser.at_bytes + 1, &number)
             if next_at == 0:
                 if end - parser.at_bytes > limits.inline_max_bytes:
@@ -340,6 +364,7 @@ cdef int parser_step(Parser *parser, Span input, const ParserLimits *limits) exc
                 return _broken(parser, "Protocol error: invalid bulk length")
             parser.at_bytes = next_at
             parser.bulk_len = <Py_ssize_t> number
+
         if parser.argc == parser.arrived_next:
             if end - parser.at_bytes < 2:
                 return PARSE_MORE
@@ -347,11 +372,13 @@ cdef int parser_step(Parser *parser, Span input, const ParserLimits *limits) exc
             parser.at_bytes += 2
             parser.bulk_len = -1
             continue
+
         if end - parser.at_bytes < parser.bulk_len + 2:
             return PARSE_MORE
         _push(parser, parser.at_bytes, parser.bulk_len)
         parser.at_bytes += parser.bulk_len + 2  # the CRLF is skipped unchecked, as in Redis
         parser.bulk_len = -1
+
     _bind(parser, at)
     return PARSE_DONE
 
@@ -365,88 +392,106 @@ cdef Py_ssize_t parser_wanted_bytes(const Parser *parser, Py_ssize_t have_bytes)
 # ------------------------------------------------------------------------------------------------- inline
 
 cdef inline bint _blank(uint8_t byte) noexcept:
-    return byte == 32 or (9 <= byte <= 13) or byte == 0
+    return byte == c" " or c"\t" <= byte <= c"\r" or byte == 0
 
 
 # Fewer bytes end a word than count as blanks between words: a vertical tab inside a word belongs to it, as in Redis.
 cdef inline bint _ends_word(uint8_t byte) noexcept:
-    return byte == 32 or byte == 9 or byte == 10 or byte == 13 or byte == 0
+    return byte in (c" ", c"\t", c"\n", c"\r", 0)
+
+
+cdef inline bint _is_quote(uint8_t byte) noexcept:
+    return byte == c'"' or byte == c"'"
 
 
 cdef inline int _hex(uint8_t byte) noexcept:
-    if 48 <= byte <= 57:
-        return byte - 48
-    if 97 <= byte <= 102:
-        return byte - 87
-    if 65 <= byte <= 70:
-        return byte - 55
+    if c"0" <= byte <= c"9":
+        return byte - c"0"
+    if c"a" <= byte <= c"f":
+        return byte - c"a" + 10
+    if c"A" <= byte <= c"F":
+        return byte - c"A" + 10
     return -1
+
+
+# The byte that the escape at at[index[0]], behind a backslash, stands for. It leaves `index` at the escape's last byte.
+cdef inline uint8_t _unescaped(const uint8_t *at, Py_ssize_t end, Py_ssize_t *index) noexcept:
+    cdef uint8_t byte = at[index[0]]
+    cdef int high, low
+
+    if byte == c"x" and index[0] + 2 < end:
+        high = _hex(at[index[0] + 1])
+        low = _hex(at[index[0] + 2])
+        if high >= 0 and low >= 0:
+            index[0] += 2
+            return <uint8_t> (high * 16 + low)
+
+    if byte == c"n":
+        return c"\n"
+    if byte == c"r":
+        return c"\r"
+    if byte == c"t":
+        return c"\t"
+    if byte == c"b":
+        return c"\b"
+    if byte == c"a":
+        return c"\a"
+    return byte
+
+
+# Appends what stands between the quote at at[index] and its match. Returns the index behind that, or 0 if the quotes are unbalanced.
+cdef Py_ssize_t _append_quoted(Buf *word, const uint8_t *at, Py_ssize_t index, Py_ssize_t end) except -1:
+    cdef uint8_t quote = at[index]
+    cdef uint8_t byte
+
+    index += 1
+    while index < end and at[index] != quote:
+        byte = at[index]
+        if byte == c"\\" and index + 1 < end and (quote == c'"' or at[index + 1] == quote):
+            index += 1
+            byte = _unescaped(at, end, &index)
+        buf_append(word, &byte, 1)
+        index += 1
+
+    if index >= end or (index + 1 < end and not _blank(at[index + 1])):
+        return 0
+    return index + 1
 
 
 cdef int _inline(Parser *parser, Span input, const ParserLimits *limits) except -1:
     """Parses an inline command: words separated by blanks, "double" quotes with escapes, 'single' quotes without."""
     cdef const uint8_t *at = input.at
-    cdef const uint8_t *feed = <const uint8_t *> memchr(at, 10, <size_t> input.len_bytes)
-    cdef Py_ssize_t end
+    cdef const uint8_t *feed = <const uint8_t *> memchr(at, c"\n", <size_t> input.len_bytes)
     cdef Py_ssize_t index = 0
-    cdef Py_ssize_t start
-    cdef uint8_t byte, quote
-    cdef int high
-    cdef int low
+    cdef Py_ssize_t start, end
+
     if feed == NULL:
         if input.len_bytes > limits.inline_max_bytes:
             return _broken(parser, "Protocol error: too big inline request")
         return PARSE_MORE
+
     end = feed - at
     parser.at_bytes = end + 1
-    if end > 0 and at[end - 1] == 13:
+    if end > 0 and at[end - 1] == c"\r":
         end -= 1
+
     parser.unquoted.used_bytes = 0
     while True:
         while index < end and _blank(at[index]):
             index += 1
         if index >= end:
             break
+
         start = parser.unquoted.used_bytes
-        while index < end and not _ends_word(at[index]):
-            byte = at[index]
-            if byte == 34 or byte == 39:
-                quote = byte
-                index += 1
-                while True:
-                    if index >= end:
-                        return _broken(parser, "Protocol error: unbalanced quotes in request")
-                    byte = at[index]
-                    if byte == quote:
-                        index += 1
-                        if index < end and not _blank(at[index]):
-                            return _broken(parser, "Protocol error: unbalanced quotes in request")
-                        break
-                    if byte == 92 and index + 1 < end and (quote == 34 or at[index + 1] == quote):
-                        index += 1
-                        byte = at[index]
-                        if byte == 120 and index + 2 < end:
-                            high = _hex(at[index + 1])
-                            low = _hex(at[index + 2])
-                            if high >= 0 and low >= 0:
-                                byte = <uint8_t> (high * 16 + low)
-                                index += 2
-                        elif byte == 110:
-                            byte = 10
-                        elif byte == 114:
-                            byte = 13
-                        elif byte == 116:
-                            byte = 9
-                        elif byte == 98:
-                            byte = 8
-                        elif byte == 97:
-                            byte = 7
-                    buf_append(&parser.unquoted, &byte, 1)
-                    index += 1
-                break
-            buf_append(&parser.unquoted, &byte, 1)
+        while index < end and not _ends_word(at[index]) and not _is_quote(at[index]):
+            buf_append(&parser.unquoted, &at[index], 1)
             index += 1
+        if index < end and _is_quote(at[index]):
+            index = _append_quoted(&parser.unquoted, at, index, end)
+            if index == 0:
+                return _broken(parser, "Protocol error: unbalanced quotes in request")
         _push(parser, start, parser.unquoted.used_bytes - start)
+
     if parser.argc == 0:
         return PARSE_EMPTY
     _bind(parser, parser.unquoted.data)

@@ -78,9 +78,10 @@ cdef bint was_scarce = False
 
 cdef inline int _note_scarcity(int64_t buffer_bytes, int64_t room_bytes) except -1:
     global was_scarce
-    if was_scarce != (0 < room_bytes < 4 * buffer_bytes):
-        was_scarce = not was_scarce
-        set_memory_scarce("clients", was_scarce)
+    cdef bint is_scarce = 0 < room_bytes < 4 * buffer_bytes
+    if is_scarce != was_scarce:
+        was_scarce = is_scarce
+        set_memory_scarce("clients", is_scarce)
     return 0
 
 
@@ -122,7 +123,9 @@ cdef str why_broken(Session session):
 # Compacting copies the unsent bytes in one piece. So a large rest waits until it is a small part of the buffer.
 cdef inline bint _worth_compacting(Session session) noexcept:
     cdef Py_ssize_t rest_bytes = session.out.used_bytes - session.out_sent
-    return session.out_sent > max(1 << 20, rest_bytes if rest_bytes <= (32 << 20) else 32 * rest_bytes)
+    if rest_bytes > 32 << 20:
+        return session.out_sent > 32 * rest_bytes
+    return session.out_sent > max(1 << 20, rest_bytes)
 
 
 cdef class Outflow(Connections):
@@ -164,9 +167,11 @@ cdef class Outflow(Connections):
         if session.fd < 0:
             return 0
         self.census.note(session)
+
         if waits_in_line(self, session) and self._waiting_writers.get(session) != session.command_count:
             self._waiting_writers.pop(session, None)
             self._waiting_writers[session] = session.command_count
+
         if (
             session.out.used_bytes > session.out_sent
             or session.closing
@@ -177,6 +182,7 @@ cdef class Outflow(Connections):
             self._queue_replies(session)
         elif session.out.data != NULL:
             self._take_back(session)
+
         if self._weighs:
             self._weigh(session)
         if session.more and not session.in_ready and _unread_bytes(session) <= OUTPUT_PAUSE_BYTES:
@@ -192,8 +198,10 @@ cdef class Outflow(Connections):
         """
         cdef Session session
         cdef list unsent = self._unsent
-        cdef int64_t before_bytes, left_bytes = SEND_BYTES_MAX
+        cdef int64_t before_bytes
+        cdef int64_t left_bytes = SEND_BYTES_MAX
         cdef bint is_large
+
         self._unsent = []
         for session in unsent:
             session.in_unsent = False
@@ -219,16 +227,18 @@ cdef class Outflow(Connections):
         cdef int64_t hard_bytes = (
             self.output_hard_limit_bytes if session.subscriptions is None else self.pubsub_hard_limit_bytes
         )
+
         # If the limit is exceeded however much the socket accepts, start no reply, so that the error can be sent instead.
         if (session.flooded or 0 < hard_bytes < _unread_bytes(session) - budget) and self._limit_output(session):
             return 0
+
         if session.pinned_bytes > 0:
             left += session.pinned_before(limit)
         while left > 0:
             if session.pinned_bytes > 0:
                 sent = self._send_pieces(session, limit, budget)
             else:
-                sent = transmit(session, session.out.data + session.out_sent, left if left < budget else budget)
+                sent = transmit(session, session.out.data + session.out_sent, min(left, budget))
             if sent < 0:
                 if errno == EINTR:
                     continue
@@ -239,11 +249,13 @@ cdef class Outflow(Connections):
                 if not self._leaving.get(session):
                     return 0
                 sent = left  # it outlives its connection, and its replies are dropped
+
             keep_sent(session, limit, sent)
             if session.pinned_bytes > 0:
                 session.advance(sent)
             else:
                 session.out_sent += sent
+
             session.output_bytes += sent
             session.active_ms = self.engine.monotonic_ms
             if is_own_traffic(session):
@@ -253,14 +265,17 @@ cdef class Outflow(Connections):
             else:
                 self.engine.counters.net_output_bytes += sent
             self.engine.counters.socket_writes += 1
+
             session.boundary_bytes -= sent
             left -= sent
             budget -= sent
             if budget <= 0:
                 break
+
         # OpenSSL may hold a record that the socket did not take; it must be offered again.
         if session.boundary_bytes < (0 if session.tls == NULL else TLS_RECORD_BYTES):
             session.boundary_bytes = left
+
         if left > 0:
             if self._limit_output(session):
                 return 0
@@ -268,6 +283,7 @@ cdef class Outflow(Connections):
             if _worth_compacting(session):
                 self._compact(session)
             return 0
+
         if limit < session.out.used_bytes:  # the rest is held, and the gate will requeue the session
             if self._limit_output(session):
                 return 0
@@ -276,6 +292,7 @@ cdef class Outflow(Connections):
                 session.shift_output(session.out_sent)
             self._go_on(session)
             return 0
+
         session.out.used_bytes = 0
         session.out_sent = 0
         session.output_over_since_s = 0
@@ -284,6 +301,7 @@ cdef class Outflow(Connections):
         if session.closing:
             self.close(session)
             return 0
+
         if not (session.is_feed and session.interest & EPOLLOUT):
             self._want(session, EPOLLIN)
         if session.on_drained is not None:
@@ -300,10 +318,12 @@ cdef class Outflow(Connections):
         cdef msghdr message
         cdef int count = session.gather(limit_bytes, budget_bytes, spans, GATHERED)
         cdef int index
+
         if session.tls != NULL:
             return tls_send_pieces(session.tls, spans, count)
         if is_channel(session.fd):
             return channel_send(session.fd, spans, count)
+
         for index in range(count):
             pieces[index].iov_base = <void *> spans[index].at
             pieces[index].iov_len = <size_t> spans[index].len_bytes
@@ -324,6 +344,7 @@ cdef class Outflow(Connections):
         """Drops the sent part of the output buffer."""
         cdef Py_ssize_t rest_bytes = session.out.used_bytes - session.out_sent
         cdef Buf rest
+
         session.shift_output(session.out_sent)
         if rest_bytes < session.out.cap_bytes // 4:  # move the rest to a smaller buffer
             rest.data = NULL
@@ -346,6 +367,7 @@ cdef class Outflow(Connections):
         cdef int64_t soft_bytes = self.pubsub_soft_limit_bytes if subscribed else self.output_soft_limit_bytes
         cdef double soft_s = self.pubsub_soft_limit_s if subscribed else self.output_soft_limit_s
         cdef bint over = session.flooded or 0 < hard_bytes < left_bytes
+
         if 0 < soft_bytes < left_bytes:
             if session.output_over_since_s == 0:
                 session.output_over_since_s = now_s
@@ -353,15 +375,18 @@ cdef class Outflow(Connections):
                 over = True
         else:
             session.output_over_since_s = 0
+
         if not over or receives_stream(session) or not self._has_limits(session):
             return False
         if not session.flooded and not subscribed and session.name == ROUTER_NAME:
             return False  # each reply was checked against the limit as it was built, and the router limits its own clients
+
         if session.evicted:
             self._evict(session, session.close_reason or self._no_room("the messages for all subscribers"))
             return True
         self.engine.counters.output_limit_disconnections += 1
-        self._close_over_limit(session, session.close_reason if session.flooded and session.close_reason else _unread(left_bytes))
+        has_own_reason = session.flooded and session.close_reason
+        self._close_over_limit(session, session.close_reason if has_own_reason else _unread(left_bytes))
         return True
 
     def reply_refusal(self, Session session not None, Py_ssize_t unread_bytes):
@@ -375,9 +400,10 @@ cdef class Outflow(Connections):
             return None
         if 0 < hard_bytes < unread_bytes:
             return _unread(unread_bytes)
-        if 0 < self._budget_room_bytes < unread_bytes - session.pinned_bytes or (
-            0 < self.clients_limit_bytes < unread_bytes and not session.no_evict
-        ):
+
+        cdef bint exceeds_budget = 0 < self._budget_room_bytes < unread_bytes - session.pinned_bytes
+        cdef bint exceeds_all_clients = 0 < self.clients_limit_bytes < unread_bytes and not session.no_evict
+        if exceeds_budget or exceeds_all_clients:
             session.evicted = True
             return self._no_room(f"{unread_bytes} bytes of output")
         return None
@@ -398,8 +424,7 @@ cdef class Outflow(Connections):
         cdef bytes error = b"-ERR closing the connection: %b\r\n" % reason.encode()
         cdef list pieces = []
         cdef linger reset
-        reset.l_onoff = 1
-        reset.l_linger = 0
+
         if self.engine.monotonic_ms < self._next_warning_ms:
             self._skipped_warnings += 1
         else:
@@ -409,14 +434,18 @@ cdef class Outflow(Connections):
             )
             self._next_warning_ms = self.engine.monotonic_ms + WARNING_EVERY_MS
             self._skipped_warnings = 0
+
         if session.evicted and (session.boundary_bytes > EVICTED_OUTPUT_BYTES_MAX or not self._takes_errors(session)):
             # After a plain close the kernel would keep megabytes for a client that does not read, and a cgroup counts them.
+            reset.l_onoff = 1
+            reset.l_linger = 0
             setsockopt(session.fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(linger))
             self.close(session, reason)
             return 0
         if session.fd < 0 or session.boundary_bytes > LAST_OUTPUT_BYTES_MAX or receives_stream(session):
             self.close(session, reason)
             return 0
+
         while session.gather(session.out.used_bytes, session.boundary_bytes, &piece, 1):
             pieces.append(span_bytes(piece))
             session.advance(piece.len_bytes)
@@ -474,10 +503,11 @@ cdef class Outflow(Connections):
     def _choose_room(self):
         cdef Session session
         cdef bint weighed = self._weighs
-        cdef int64_t limit_bytes = self.clients_limit_bytes, room_bytes = self._budget_room_bytes
-        self.engine.client_room_bytes = min(limit_bytes, room_bytes) if limit_bytes and room_bytes else limit_bytes + room_bytes
+        limits = [each for each in (self.clients_limit_bytes, self._budget_room_bytes) if each > 0]
+        self.engine.client_room_bytes = min(limits, default=0)
         self._weighs = self.engine.client_room_bytes > 0
         _note_scarcity(self.census.all_buffer_bytes, self.engine.client_room_bytes)
+
         if self._weighs and not weighed:
             self.engine.turn_pushed_bytes = 0
             for session in self.sessions.values():
@@ -495,6 +525,7 @@ cdef class Outflow(Connections):
         cdef int64_t freed_bytes = 0
         cdef Py_ssize_t held_bytes
         cdef list ranked = []
+
         for session in self.sessions.values():
             if session.fd >= 0 and session.inbuf.used_bytes == 0 and session.inbuf.data != NULL:
                 freed_bytes += session.counted_buffer_bytes
@@ -502,10 +533,12 @@ cdef class Outflow(Connections):
                 self.census.note(session)
                 self._weigh(session)
                 freed_bytes -= session.counted_buffer_bytes
+
             if session.fd >= 0 and self._is_client(session) and (protected or not session.no_evict):
                 held_bytes = session_bytes(session, shared)
                 if held_bytes > 0:
                     ranked.append((held_bytes, session))
+
         ranked.sort(key=itemgetter(0), reverse=True)
         for held_bytes, session in ranked:
             if freed_bytes >= wanted_bytes:
@@ -537,6 +570,7 @@ cdef class Outflow(Connections):
         """Enforces the memory limits at the end of a turn."""
         cdef int64_t memory_bytes, freed_bytes
         self.engine.turn_pushed_bytes = 0
+
         if 0 < self.clients_limit_bytes < self.census.evictable_bytes:
             freed_bytes = self.evict_clients(
                 self.census.evictable_bytes - self.clients_limit_bytes,
@@ -545,6 +579,7 @@ cdef class Outflow(Connections):
             )
             if freed_bytes >= TRIMMED_BYTES_MIN:  # their growing buffers have left holes in malloc's heap
                 trim_malloc()
+
         _note_scarcity(self.census.all_buffer_bytes, self.engine.client_room_bytes)
         if self._budget_room_bytes:
             memory_bytes = self._memory_bytes()
@@ -567,6 +602,7 @@ cdef class Outflow(Connections):
         cdef Session session
         cdef uint64_t oldest = NOBODY_READS
         cdef uint64_t kept, step_bytes
+
         for session in list(self._feeds):
             if session.fd >= 0 and not session.in_halt:
                 self._send_feed(session)
@@ -585,10 +621,12 @@ cdef class Outflow(Connections):
         cdef Engine engine = self.engine
         cdef Span piece
         cdef ssize_t sent
+
         if session.out.used_bytes > session.out_sent:  # the handshake's remaining output goes first
             self._send(session)
             if session.fd < 0 or session.out.used_bytes > session.out_sent:
                 return 0
+
         if session.feed_offset == engine.effects.offset:
             return 0
         if not engine.effects.has(session.feed_offset):
@@ -599,6 +637,7 @@ cdef class Outflow(Connections):
                 f"oldest is {engine.effects.start}): raise client-output-buffer-limit replica, or repl-backlog-size",
             )
             return 0
+
         while session.feed_offset < engine.effects.offset:
             piece = engine.effects.peek(session.feed_offset)
             sent = transmit(session, piece.at, piece.len_bytes)
@@ -610,10 +649,12 @@ cdef class Outflow(Connections):
                     return 0
                 self.close(session, RESET_BY_PEER)
                 return 0
+
             session.feed_offset += <uint64_t> sent
             engine.counters.socket_writes += 1
             session.output_bytes += sent
             engine.counters.net_repl_output_bytes += sent
+
         if session.interest & EPOLLOUT:
             self._want(session, EPOLLIN)
         return 0

@@ -122,24 +122,29 @@ cdef int _send_all(Pump pump) except -1:
     cdef Engine engine = pump.engine
     cdef Session session
     cdef bint whole = not progress.halted  # the stream ends between two requests
+
     if pump.log is not None and whole:  # the AOF goes first, so that it is written while the replicas are fed
         pump.log.take(engine.effects)
     if pump._feeds:
         pump._send_feeds()
     elif engine.effects.needed[READER_FEEDS] != NOBODY_READS:
         engine.effects.keep(READER_FEEDS, NOBODY_READS)
+
     if pump.log is not None:
         engine.gate.note_logged(pump.log.safe())
         if pump.link is not None and pump.link.fd >= 0 and whole:
             pump.link.note_synced(pump.log.kept(), pump.log.promise == PROMISE_KEPT)
+
     if engine.gate._released:
         for session in engine.gate.take_released():
             session.queued_at = 0
             if session.fd >= 0:
                 pump._queue_replies(session)
+
     if pump._lease_ran and clock_us(CLOCK_BOOTTIME) // 1000 >= engine.lease_until_ms:
         pump._withhold_replies()
     pump._lease_ran = False
+
     if engine.observer.due and whole:
         engine.observer.end_turn()
     if pump._unsent:
@@ -176,12 +181,15 @@ cdef int _close_idle(Pump pump) except -1:
 # so a writer keeps its place until it has run a command.
 cdef int _resume_in_turn(Pump pump) except -1:
     cdef Session session
+
     for session, command_count in list(pump._waiting_writers.items()):
         if session.fd < 0 or session.command_count != command_count:
             del pump._waiting_writers[session]
+
     for session in [*pump._waiting_writers, *pump._leaving, *pump.census.stalled()]:
         if session.stalled and session.fd >= 0:
             session.resume()
+
     if pump._waiting_writers:  # the last of them may still be queued from the pause before
         queued = set(pump._ready)
         in_turn = [each for each in pump._ready if each not in pump._waiting_writers]
@@ -266,8 +274,10 @@ cdef class Pump(Inflow):
         cdef uint64_t ticks = processor_ticks()
         cdef int64_t passed_us = now_us - self._first_ticks_us
         cdef double ticks_per_us
+
         if ticks < before or ticks - before > TICKS_APART_MAX:
             return 0  # interrupted between the readings; try again next time
+
         if self._first_ticks_us == 0 or before <= self._first_ticks:
             self._first_ticks = before
             self._first_ticks_us = now_us
@@ -287,6 +297,7 @@ cdef class Pump(Inflow):
         cdef double per_us = self.engine.ticks_per_us
         if self.engine.tick_source == NULL:  # the tick rate is not known yet
             return 0, 0, 0
+
         turns = self._turns, int(self._turns_ticks / per_us), int(self._longest_ticks / per_us)
         self._turns = 0
         self._turns_ticks = 0
@@ -313,6 +324,7 @@ cdef class Pump(Inflow):
         cdef int64_t busy_polled_us = 0
         if self.engine.ticks_per_us > 0:
             busy_polled_us = <int64_t> (<double> poller.busy_polled_ticks / self.engine.ticks_per_us)
+
         sleeps = poller.sleeps, poller.busy_polls, poller.finds, busy_polled_us
         poller.sleeps = 0
         poller.busy_polls = 0
@@ -349,11 +361,13 @@ cdef class Pump(Inflow):
         cdef int64_t wait_us
         cdef int handled
         cdef int timeout_ms
+
         require_open()
         self._running = True
         self._others_due = False
         if engine.tick_source == NULL:
             self._measure_ticks()
+
         try:
             while True:
                 timeout_ms = 0
@@ -376,31 +390,41 @@ cdef class Pump(Inflow):
         """A turn during a halt. It sends what is ready to send. With `serves`, it also accepts clients and reads their requests."""
         cdef epoll_event events[2 * EVENTS_PER_TURN]
         cdef Py_ssize_t buried = len(self._graveyard)  # the events of the halted turn may point to these
-        cdef bint running = self._running, lease_ran = self._lease_ran
+        cdef bint running = self._running
+        cdef bint lease_ran = self._lease_ran
         cdef void *reader = self._reader
         cdef int count
+
         self._running = True
         self._readbuf += READ_BYTES
+
         try:
             if self.tunnels.count:
                 self.tunnels.tick()
             _send_all(self)  # first, because nothing is sent to a client whose next command waits
             if serves:
                 count = self.poller.poll_events(events, EVENTS_PER_TURN)
+                if count < 0:
+                    count = _poll_failed()
                 self._turn_number += 1
                 self._run_ready(self._ready, WOKEN_US)
                 self._run_ready(self._unfinished, LONG_WORK_US)
-                self._serve_events(events, count if count >= 0 else _poll_failed(), clock_us(CLOCK_BOOTTIME) + TURN_US)
+                self._serve_events(events, count, clock_us(CLOCK_BOOTTIME) + TURN_US)
                 _send_all(self)
         finally:
-            self._running, self._reader, self._lease_ran = running, reader, lease_ran
+            self._running = running
+            self._reader = reader
+            self._lease_ran = lease_ran
             self._readbuf -= READ_BYTES
+
         del self._graveyard[buried:]
         return 0
 
     cdef int resume_behind_halt(self) except -1:
         cdef Session session
-        waiting, self.engine.behind_halt = self.engine.behind_halt, []
+        waiting = self.engine.behind_halt
+        self.engine.behind_halt = []
+
         for session in waiting:
             if session.fd >= 0 and not session.in_ready:  # steps too, or long requests that take turns would never let them run
                 session.in_ready = True
@@ -415,10 +439,12 @@ cdef class Pump(Inflow):
         self._is_overtime = False
         self._catch_up_until_ms = engine.monotonic_ms + halted_ms + 1
         self._behind_ms = engine.monotonic_ms
+
         engine.counters.commands += engine.commands_in_halt
         engine.commands_in_halt = 0
         while self._closed_in_halt:
             self._release(self._closed_in_halt.pop())
+
         self.resume_behind_halt()
         self.poller.wake()  # the turns of the halt have swallowed the wake-ups of the disk's threads and the timer
         return 0
@@ -438,10 +464,13 @@ cdef class Pump(Inflow):
         cdef int index
         cdef int handled
         cdef bint does_long_work = self._unfinished and self._catch_up_until_ms == 0
+        cdef bint is_behind
         cdef int64_t deadline_us
         cdef Engine engine = self.engine
         cdef Poller poller = self.poller
         cdef uint64_t ticks = processor_ticks()
+
+        # Count the last turn, which lasted until now.
         if self._busy_poll_ticks == 0:
             ticks = 0
         else:
@@ -450,6 +479,8 @@ cdef class Pump(Inflow):
             self._turns_ticks += ticks
             if ticks > self._longest_ticks:
                 self._longest_ticks = ticks
+
+        # Poll, or sleep.
         if timeout_ms > 0:
             self._served.ticks = ticks
             self._served.commands = engine.counters.commands - self._commands
@@ -460,18 +491,23 @@ cdef class Pump(Inflow):
             count = 0  # the poll follows the long work
         else:
             count = poller.poll_events(events, EVENTS_PER_TURN)
+
         self._busy_poll_ticks = processor_ticks()
         self._served.sessions = 0
         self._commands = engine.counters.commands
         self._answer_bytes = engine.counters.net_output_bytes
+
         if count < 0:
             return _poll_failed()
         if count == 0 and not _has_work(self) and not engine.observer.due:
             return 0
+
         deadline_us = self._read_clocks() + TURN_US
         self._reader = NULL
         self._lease_ran = engine.monotonic_ms < engine.lease_until_ms
         handled = count
+
+        # Serve the clients that wait for a key or a time.
         if engine.waiters.count and engine.waiters.due:  # keys that changed outside of client commands
             engine.serve_waiters()
         # Do this even if no client waits, so that a past deadline is not mistaken for the timer's current one.
@@ -479,6 +515,8 @@ cdef class Pump(Inflow):
             engine.expire_waiters()
         if 0 < engine.limits_due_ms <= engine.monotonic_ms:
             serve_limit_queues(engine)
+
+        # Go on with the work that earlier turns have left.
         self._turn_number += 1
         self._turn_is_long = self._catch_up_until_ms != 0
         if self._ready or does_long_work:
@@ -495,22 +533,30 @@ cdef class Pump(Inflow):
                 if count < 0:
                     count = _poll_failed()
             deadline_us = self._read_clocks() + TURN_US  # a pipeline of slow commands must not use up the others' time
+
+        # Serve the new requests, and send what they have produced.
         handled += self._serve_events(events, count, deadline_us)
         if self._catch_up_until_ms != 0:
-            if engine.monotonic_ms >= self._catch_up_until_ms or not (self._ready or self._deferred or count == EVENTS_PER_TURN):
+            is_behind = self._ready or self._deferred or count == EVENTS_PER_TURN
+            if engine.monotonic_ms >= self._catch_up_until_ms or not is_behind:
                 self._catch_up_until_ms = 0
+
         _send_all(self)
         if 0 < self.stream_check_offset <= engine.effects.offset:
             self.stream_check_offset = 0
             self.on_stream_check()
+
+        # Enforce the limits, and prepare the next turn.
         if self._over_limit:
             self._limit_input()
         if self._weighs:
             self._limit_memory()
+
         if _next_deadline_ms(engine) != poller.timer_ms:
             poller.set_timer(_next_deadline_ms(engine))
         if self._graveyard:
             self._graveyard.clear()
+
         if engine.waiting_for_room is not None:
             serve_waiting_writers(engine)
         if engine.keyspace.tier is not None:
@@ -534,12 +580,15 @@ cdef class Pump(Inflow):
         cdef bint late = False
         cdef uint64_t tag
         cdef int index, handled
+
         if self.tunnels.count:
             count = self.tunnels.add_events(events, count, EVENTS_PER_TURN)
-        handled = count + (len(self._deferred) > 0)
+        handled = count
         if self._deferred:
+            handled += 1
             _update_deferred(events, count)
             late = self._serve_deferred(deadline_us)
+
         for index in range(count):
             tag = events[index].data.u64
             if tag & 1:
@@ -556,15 +605,18 @@ cdef class Pump(Inflow):
                 elif tag & 255 != TUNNEL_TAG:
                     self._accept(<int> (tag >> 2))
                 continue
+
             session = <Session> <PyObject *> events[index].data.ptr
             if session.served_turn == self._turn_number:
                 continue
+
             # Defer late events ourselves. epoll would report them again in the same order, so a busy client would always be first.
             late = late or (index > 0 and clock_us(CLOCK_BOOTTIME) >= deadline_us)
             if not late:
                 self._serve(session, events[index].events)
             elif events[index].events & ~<uint32_t> EPOLLRDHUP != EPOLLIN or not self._queue_if_slow(session):
                 self._defer(session, events[index].events)
+
         if newcomers and not self._is_overtime:
             self._shake_hands()
         return handled
@@ -574,6 +626,7 @@ cdef class Pump(Inflow):
         cdef Session session
         cdef uint32_t events
         cdef Py_ssize_t count = len(self._deferred)
+
         while count > 0 and self._deferred:  # the turns of a halt also take from this queue
             count -= 1
             session = self._deferred.popleft()
@@ -615,6 +668,7 @@ cdef class Pump(Inflow):
         cdef epoll_event event
         cdef Session session
         cdef int64_t deadline_us = clock_us(CLOCK_BOOTTIME) + NEWCOMERS_US
+
         while _next_newcomer(self, &event):
             session = <Session> <PyObject *> event.data.ptr
             if session.in_halt or self.on_certificate is None or self._identify(session):
@@ -630,6 +684,7 @@ cdef class Pump(Inflow):
     cdef bint _identify(self, Session session) except -1:
         """Advances only the handshake, so that the certificate sets the user before the first command. True: it is complete."""
         cdef ssize_t result
+
         if session.fd < 0:
             return False
         result = tls_accept(session.tls)
@@ -638,6 +693,7 @@ cdef class Pump(Inflow):
         if result <= 0:
             self.close(session, why_broken(session) if result < 0 else RESET_BY_PEER)
             return False
+
         try:
             certificate = tls_peer_certificate(session.tls)
             if certificate:
@@ -701,16 +757,19 @@ cdef class Pump(Inflow):
         """Runs a few times a second: updates the clock, closes idle clients, and resumes paused clients and listeners."""
         cdef Session session
         require_open()
+
         self._read_clocks()
         self._measure_ticks()
         self._resume_listening()
         self._lingering.expire(self.engine.monotonic_ms)
+
         if self.tunnels.count:
             self.tunnels.tick()
         if self.overflow_sessions:
             self.overflow.review()
         for session in beyond_backlog(self._leaving):
             self.close(session, BACKLOG_FULL)
+
         eased = self.engine.take_eased()
         if self.engine.waiters.count:
             if eased:
@@ -718,6 +777,7 @@ cdef class Pump(Inflow):
             self.engine.review_waiters()
             if self.engine.waiters.due:
                 self.interrupt()  # a turn serves them, because a long command cannot halt here
+
         for session in list(self._newcomers):
             if self.engine.monotonic_ms - max(session.created_ms, self._behind_ms) > self.handshake_ms:
                 self.close(session, "it began no TLS connection in time")
