@@ -60,7 +60,7 @@ def parse_address(text: str) -> Address:
         BadView: no port.
     """
     host, colon, port = text.rpartition(":")
-    if not colon or not port.isdigit() or not 0 < int(port) < 65_536:
+    if not colon or not port.isdecimal() or not 0 < int(port) < 65_536:
         raise BadView(f"{text!r} is not host:port")
     return Address(host.removeprefix("[").removesuffix("]"), int(port))
 

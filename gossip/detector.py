@@ -142,6 +142,7 @@ class Detector:
         self.incarnation = incarnation
         self.leaving = self.stopping = False
         self.workload: Callable[[], Workload] = Workload
+
         self.offset = -1
         self.stored = NOTHING_STORED
         self.epoch_seen = 0
@@ -151,6 +152,7 @@ class Detector:
         self.voters: tuple[str, ...] = ()
         self.has_slot_map = False
         """Whether we know any decided slot map. The core sets it."""
+
         self.config = config
         self.awareness = Awareness(config.awareness_max)
         self.members = Members(
@@ -162,11 +164,13 @@ class Detector:
         )
         self.refusals = Refusals(me)
         self.news: Broadcast[Claim] = Broadcast(config.news_max)
+
         self._duplicates = DuplicateWatch()
         self._rng = rng
         self._out: list[Action] = []
         self._arrivals = Arrivals()
         self._probes = Probes(self.members, self.awareness, config, rng, self._send, self._gets_only_pings)
+
         self._checked_ms: OrderedDict[str, int] = OrderedDict()
         self._strangers_ms: OrderedDict[str, int] = OrderedDict()
         self._fetch_due_ms = now_ms
@@ -177,6 +181,7 @@ class Detector:
         self._overdue_voters_ms: dict[str, int] = {}  # when each was reported silent
         self._stall_ms = max(config.stall_ms, config.probe_timeout_ms * 4 // 5)
         self._behind_until_ms = 0  # one lease after our last late timer
+
         self.majority_ms = 0
         """When a majority of the voters was last known to be reachable, directly or by gossip; 0: never."""
         self._majority_hops = 0
@@ -188,6 +193,7 @@ class Detector:
         """The members whose vitals have changed. The reader empties the set."""
         self._stale_accuser = False
         self._kept: Callable[[str], bool] = lambda _member: False
+
         self._now_ms = now_ms
         self._settled_ms = now_ms + SETTLE_MS
         self._probe_due_ms = now_ms + rng.randrange(config.probe_interval_ms)
@@ -207,10 +213,7 @@ class Detector:
 
     def next_due_ms(self) -> int:
         """When to call `tick` next, unless something else happens before."""
-        # This runs at every wake-up, and comparisons cost a third as much as calls of `min`.
-        probe_ms, exchange_ms = self._probe_due_ms, self._exchange_due_ms
-        due_ms = probe_ms if probe_ms < exchange_ms else exchange_ms
-        due_ms = due_ms if due_ms < self._reconnect_due_ms else self._reconnect_due_ms
+        due_ms = min(self._probe_due_ms, self._exchange_due_ms, self._reconnect_due_ms)
         if self._gossip_due_ms < due_ms and len(self.news):
             due_ms = self._gossip_due_ms
         due_ms = self._probes.next_due_ms(due_ms)
@@ -295,7 +298,10 @@ class Detector:
 
         `kept` returns whether a register names a member. Such a member stays listed even if it is dead.
         """
-        self.voters, self.registers_sum, self.epoch_seen, self._kept = voters, registers_sum, epoch_seen, kept
+        self.voters = voters
+        self.registers_sum = registers_sum
+        self.epoch_seen = epoch_seen
+        self._kept = kept
 
     def update_self(self, meta: Meta, now_ms: int) -> None:
         """Announces a change of this member to the cluster."""
@@ -335,7 +341,8 @@ class Detector:
         self.merge(records, self.me, now_ms)
         if len(records) > SMALL_CLUSTER:
             self.news.clear()
-            self.news.overflowed, self._catch_up_left = False, 0
+            self.news.overflowed = False
+            self._catch_up_left = 0
         self._arrivals.expect([each.member for each in records], now_ms)
 
     def spread_register(self, news: RegisterNews, now_ms: int) -> None:
@@ -355,6 +362,7 @@ class Detector:
                 continue
             if record.status in ("suspect", "dead") and self._is_awaited(record):
                 continue  # the sender may have saved that when all members stopped
+
             alive = Alive(record.member, record.incarnation, record.meta)
             if record.member == self.me:
                 reported: MemberClaim = alive
@@ -365,8 +373,10 @@ class Detector:
                 self._about_me(reported)
                 self._compare(record.serial, sender)
                 continue
+
             for change in self.members.exchanged(record.status, alive, sender, now_ms, record.dead_ms):
                 self._changed(change)
+
             listed = self.members.get(record.member)
             if listed is None:
                 continue
@@ -408,7 +418,8 @@ class Detector:
     def majority_there(self, at_ms: int, hops: int = 0) -> None:
         """Notes that we, or a member `hops` hops away, reached a majority of the voters at `at_ms`."""
         if at_ms > self.majority_ms:
-            self.majority_ms, self._majority_hops = at_ms, hops
+            self.majority_ms = at_ms
+            self._majority_hops = hops
 
     def answered(self, member: str, now_ms: int) -> None:
         """Counts a member's reply to a lease or register request as an answered probe."""
@@ -498,9 +509,11 @@ class Detector:
         listed = self.members.get(member)
         if listed is None or listed.status is MemberStatus.LEFT or listed.incarnation != incarnation:
             return
+
         if not refused:
             self.refusals.contradicted(member)
             return
+
         issued_ms = self._checked_ms.get(member)
         if issued_ms is not None and listed.heard_ms >= issued_ms:
             # A packet from it arrived during the check. It is either a late one, or from a restarted process
@@ -508,9 +521,11 @@ class Detector:
             del self._checked_ms[member]
             self._check_port(listed)
             return
+
         self.refusals.found(member, incarnation, now_ms)
         if listed.status is MemberStatus.DEAD:
             return  # already dead; the evidence still shows our voter that its lease is unused
+
         self._changed(self.members.claim(Suspect(member, incarnation, self.me), now_ms))
         self._report_refusal(member, incarnation)
         self._judge(member)
@@ -524,14 +539,17 @@ class Detector:
             self._was_paused(late_ms)
             self._behind_until_ms = now_ms + self.config.lease_ms
         self._now_ms = max(self._now_ms, now_ms)
+
         if self._arrivals.gives_up(now_ms):
             self._exchange_due_ms = now_ms  # for the verdicts that we have ignored
         for silent in self._probes.tick(now_ms):
             if self._is_excused(silent):
                 continue
             self._changed(self.members.claim(Suspect(silent.id, silent.incarnation, self.me), now_ms))
+
         for change in self.members.tick(now_ms, self._kept):
             self._changed(change)
+
         for member, incarnation in self.refusals.due(now_ms, REFUSED_RESEND_MS):
             listed = self.members.get(member)
             if listed is None or listed.incarnation != incarnation:
@@ -540,6 +558,7 @@ class Detector:
                 self._report_refusal(member, incarnation)
             else:
                 self.refusals.settled(member)
+
         if self._probe_due_ms <= now_ms:
             self._probe_due_ms = self._on_beat(now_ms + self._probe_pause_ms())
             self._probes.next_in_turn(now_ms)
@@ -599,9 +618,9 @@ class Detector:
         stretched_ms = self.awareness.stretch_ms(interval_ms)
         if not self.majority_ms:
             return stretched_ms
-        return max(
-            interval_ms, min(stretched_ms, self.majority_ms + 3 * self.config.lease_ms // 2 - self._now_ms)
-        )
+
+        left_ms = self.majority_ms + 3 * self.config.lease_ms // 2 - self._now_ms
+        return max(interval_ms, min(stretched_ms, left_ms))
 
     def _exchange(self, now_ms: int) -> None:
         self._exchange_due_ms = self._on_beat(now_ms + self.exchange_pause_ms())
@@ -646,10 +665,12 @@ class Detector:
         sender = envelope.sender
         if sender == self.me:
             return
+
         self._stale_accuser = False
         for claim in envelope.news:
             self._claim(claim)
         self._note_sender(envelope, source)
+
         message = envelope.message
         if isinstance(message, Ping):
             if message.target == self.me:
@@ -685,17 +706,19 @@ class Detector:
         if listed is None:
             self._greet_stranger(envelope.sender, source)
             return
+
         if envelope.vitals.serial < listed.serial and not isinstance(envelope.message, Forgot):
             self._send(source, Forgot(listed.serial))  # the sender checks whether its disk was rolled back
+
         vitals = envelope.vitals
         listed.serial = max(listed.serial, vitals.serial)
         listed.heard_ms = self._now_ms
         self._arrivals.heard_of(listed.id, self._now_ms, started=vitals.incarnation > listed.incarnation)
-        self.refusals.contradicted(
-            envelope.sender
-        )  # any packet from the member overrides older evidence of its death
+        self.refusals.contradicted(envelope.sender)  # any packet overrides older evidence of its death
+
         if vitals.majority_age_ms >= 0 and vitals.majority_hops < MAJORITY_HOPS_MAX:
             self.majority_there(self._now_ms - vitals.majority_age_ms, vitals.majority_hops + 1)
+
         if vitals.incarnation >= listed.incarnation:
             stored = vitals.stored_epoch, vitals.stored_offset
             if (
@@ -706,6 +729,7 @@ class Detector:
                 listed.epoch_seen = vitals.epoch_seen
                 listed.stored_epoch, listed.stored_offset = stored
                 self._note_vitals(listed, vitals.offset)
+
         if self._catch_up_left and listed.status is MemberStatus.ALIVE:
             return  # the next exchange delivers whatever we have missed
         if vitals.incarnation > listed.incarnation and not listed.behind:
@@ -715,6 +739,7 @@ class Detector:
                 self._out.append(ExchangeWith(source))
         elif listed.status is MemberStatus.DEAD and self._small and not isinstance(envelope.message, Ack):
             self._probes.start(listed, self._now_ms)  # it refutes now, and not at its turn in `_reconnect`
+
         if vitals.registers_sum > self.registers_sum and self._now_ms >= self._fetch_due_ms:
             wait_ms = self._flood_pause_ms() if self._flooded else pause_ms(len(self.members))
             self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + wait_ms
@@ -839,19 +864,23 @@ class Detector:
     def _changed(self, change: Change | None) -> None:
         if change is None:
             return
+
         if change.spread is not None:
             # A new incarnation without a visible change refutes an accusation that we missed: not routine.
             unaccused = change.after is MemberStatus.ALIVE and (
                 change.before in (MemberStatus.UNKNOWN, MemberStatus.ALIVE) or change.member in self._arrivals
             )
             self._spread(change.spread, routine=unaccused and change.visible)
+
         if change.before is MemberStatus.SUSPECT and change.after is MemberStatus.ALIVE and not self._small:
             self.awareness.false_alarm(self._now_ms, self.config.probe_interval_ms)
         if change.visible:
             self._arrivals.heard_of(change.member, self._now_ms, started=change.after is MemberStatus.ALIVE)
             self._out.append(MemberChanged(change.member, change.before, change.after))
+
         if change.before is change.after and not change.visible:
             return
+
         if change.after in PRESENT and change.before not in PRESENT:
             self._probes.arrived(change.member)
         if change.after is MemberStatus.DEAD:
@@ -883,16 +912,20 @@ class Detector:
         if self.news.overflowed or (routine and self._catch_up_left):
             if not self._catch_up_left:
                 self._plan_catch_up()
-            self.news.overflowed, self._catch_up_left = False, CATCH_UP_EXCHANGES
+            self.news.overflowed = False
+            self._catch_up_left = CATCH_UP_EXCHANGES
+
         if routine and self._now_ms >= self._routine_news.due_ms:
             self._routine_news.spend(len(self.members), self._now_ms)
         elif routine:
             self._flooded_until_ms = self._now_ms + FLOOD_PAUSES * pause_ms(len(self.members))
+
         if self._gossip_due_ms < self._now_ms:  # the timer has not run since the queue was last empty
             self._plan_gossip()
+
         # In a slow cluster, accusations wait for the next round, because the election needs the processors.
-        at_once = not self._flooded if routine else not self._slow
-        if at_once:
+        may_wait = self._flooded if routine else self._slow
+        if not may_wait:
             soon_ms = max(self._now_ms, self._gossiped_ms + BURST_PAUSE_MS)
             self._gossip_due_ms = min(self._gossip_due_ms, soon_ms)
 
@@ -917,11 +950,13 @@ class Detector:
         self._plan_gossip()
         if self._flooded and self.news.only_routine:
             return
+
         fanout = self.config.gossip_fanout
         if self._slow:  # half the transmissions reach nearly all members; probes carry the rest
             if 2 * self.news.least_sent >= self.config.retransmit_limit(self.members.present + 1):
                 return
             fanout = min(fanout, 1 if self.awareness.score else 2)
+
         self._gossiped_ms = self._now_ms
         present = self.members.all_present()
         for member in self._rng.sample(present, min(fanout, len(present))):
@@ -942,12 +977,14 @@ class Detector:
             mine = Alive(self.me, self.incarnation, self.meta)
             news.append(mine)
             room_bytes -= len(encode_claim(mine))
+
         listed = None if to is None else self.members.get(to)
         if listed is not None:
             accusation = self._accusation(listed)
             if accusation is not None:
                 news.append(accusation)
                 room_bytes -= len(encode_claim(accusation))
+
         if len(self.news):
             limit = self.config.retransmit_limit(self.members.present + 1)
             news.extend(claim for claim in self.news.take(room_bytes, limit) if claim not in news)

@@ -30,7 +30,7 @@ from typing import Final
 
 import trio
 
-from client.topology import Address
+from client.topology import Address, BadView, parse_address
 from gossip.alarm import Alarm
 from gossip.service import Service
 from gossip.state import StateDirectory, StateError
@@ -152,10 +152,14 @@ class Node:
         self.started_ms = boottime_ms()
         self.run_id = secrets.token_hex(20)
         clustered = config.flag("cluster-enabled")
-        table = [in_a_group(spec) if config.flag("replication-group") else spec for spec in all_commands()]
+        table = list(all_commands())
+        if config.flag("replication-group"):
+            table = [in_a_group(spec) for spec in table]
+        if clustered:
+            table += [RELAY, INVALIDATED, SEARCH_SHARD]
         self.engine = assemble_engine(
             self,
-            [*table, *([RELAY, INVALIDATED, SEARCH_SHARD] if clustered else [])],
+            table,
             cluster=clustered,
             databases=config.integer("databases"),
             cluster_databases=stored_count(config),
@@ -164,6 +168,7 @@ class Node:
         )
         self.pump = Pump(self.engine, max_clients=config.integer("maxclients"))
         self.pump.on_close = self._on_close
+
         self._certificates = CertificateExpiry(config)
         self.member_tls = MemberTls(config)
         self._wire = Sockets(self.pump, lambda: self.member_tls.replication)
@@ -175,6 +180,7 @@ class Node:
             self.engine, self.pump, self._wire, self._spool, config, random.Random(secrets.randbits(64))
         )
         self.replication.feeder.spool = self._spool
+
         self._refusals = WriteRefusals(self.engine)
         self.tiering = Tiering(config, self.pump, self.replication, self._file_keys)
         self.replication.feeder.expects_stop = lambda: stops_with_cluster(Path(config.text("dir")))
@@ -191,6 +197,7 @@ class Node:
             make_writer=lambda: LogWriter(self.pump.wake_fd, may_bind=may_bind),
             attach=lambda writer: setattr(self.pump, "log", writer),
         )
+
         self.backups = Backups(
             self.engine,
             self.pump,
@@ -204,11 +211,13 @@ class Node:
             self.replication.on_close,
             self.backups.on_close,
         ]
+
         self.active_expiry = True
         self.meter, self.slow_commands = observe(self.pump, config, self.clock_us, self.started_ms)
         self._close_listeners.append(self.meter.closed_clients.on_close)
         self.audit = AuditLog(self.clock_us)
         self.audit.watch(self.engine, self._find_user)
+
         self.housekeeping = Housekeeping(
             self.engine,
             now_ms=self.started_ms,
@@ -218,6 +227,7 @@ class Node:
             on_cycle=self.slow_commands.on_cycle,
         )
         self._housekeeping_due = trio.Event()
+
         self.memory = MemoryKeeper(config, self.pump, self.replication, self._shard_replica_count)
         self._scheduler = Scheduler(
             config,
@@ -229,6 +239,7 @@ class Node:
         self._clock = ClockJumps(
             self.pump, self._primary_address, self._node_addresses, lambda: self.users.member_login
         )
+
         self.info_sections: Mapping[str, InfoSection] = {
             "memory": self.memory.info_fields,
             "tiering": self.tiering.info_fields,
@@ -242,6 +253,7 @@ class Node:
             "syncs": lambda: report.sync_fields(self.replication),
             "persistence": lambda: (*self.persistence.info_fields(), *self._scheduler.info_fields()),
         }
+
         self.service: Service | None = None
         self.cluster: ClusterNode | None = None
         self.settings: ClusterSettings | None = None
@@ -251,6 +263,7 @@ class Node:
         self.joined = trio.Event()  # set once `cluster` works
         self.loaded = trio.Event()  # set once the data on disk is in memory
         self.searches = False  # the node discovers its cluster itself, as a pod does; set before `run`
+
         self._stop = trio.Event()
         self._stop_asked_ms = 0
         self.exit_status = 0
@@ -260,6 +273,7 @@ class Node:
         self.before_end: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         """Awaited after a stop request, while the process still serves normally."""
         self._loading = trio.CancelScope()
+
         watch_config(config, self.engine, self.pump, self._member_hosts)
         watch_forecast(config, self.engine)
         watch_compression(config, self.engine)
@@ -267,6 +281,7 @@ class Node:
         config.require(["write-durability", "appendonly"], self._check_durability)
         config.require(["snapshot-retention-limit"], self._check_tcp_port)
         config.before_rewrite(self._check_log_in_file)
+
         self._databases = MemberDatabases(config, self.engine)
         self.namespaces = NamespaceManager(config, self.pump, self.jobs, lambda: leads_stream(self.engine))
         self.indexes: SavedIndexes = LazyIndexes(self.engine)
@@ -299,6 +314,7 @@ class Node:
         """SHUTDOWN ABORT. Returns False unless the shutdown still waits for replicas."""
         if not self._waits_to_stop or self._drain_scope.cancel_called or not self.loaded.is_set():
             return False
+
         log.warning("the shutdown is aborted")
         self._waits_to_stop = False
         self._drain_scope.cancel("aborted")
@@ -309,7 +325,10 @@ class Node:
 
     def _stay(self) -> None:
         """Serves on after a shutdown that has failed or was aborted. The next one takes every step again."""
-        self._stop, self._leaving, self._drain_scope = trio.Event(), trio.CancelScope(), trio.CancelScope()
+        self._stop = trio.Event()
+        self._leaving = trio.CancelScope()
+        self._drain_scope = trio.CancelScope()
+
         self.engine.unpause("shutdown")  # that of a Departure, which outlasts its run
         self.replication.stay()
         if self.service is not None:
@@ -326,8 +345,11 @@ class Node:
         if "safe" in options and "force" not in options and not self.is_replica and self.engine.own_slots():
             log.warning("not stopping: %s is safe, and this primary has slots. Fail over first", parameter)
             return
+
         if {"save", "nosave", "force"}.intersection(options):
-            save = True if "save" in options else False if "nosave" in options else None
+            save = None  # as the `save` rules say
+            if "save" in options or "nosave" in options:
+                save = "save" in options
             self.persistence.end(None, save, force="force" in options)
         if hurry and name == "SIGINT":
             self.persistence.give_up()
@@ -377,9 +399,9 @@ class Node:
             raise ValueError("port 0: automatic backups (snapshot-retention-limit) need a port or a tls-port")
 
     def _member_hosts(self) -> set[str]:
-        return (
-            set() if self.service is None else {each.host for each in self.service.topology.members.values()}
-        )
+        if self.service is None:
+            return set()
+        return {each.host for each in self.service.topology.members.values()}
 
     def _primary_address(self) -> tuple[Address, ssl.SSLContext | None] | None:
         target = self.replication.target
@@ -420,59 +442,16 @@ class Node:
             stack.enter_context(self.ports.bound())
             stack.enter_context(self.memcached.bound())
             self.replication.port = port = self.ports.port
+
             nursery = await stack.enter_async_context(trio.open_nursery())
-            self.replication.data.begin_loading()  # before /readyz can be asked
-            await nursery.start(withhold_while_marked, Path(self.config.text("dir")), withhold_data)
-            await nursery.start(despite_halts, serve_pages, self)
-            await nursery.start(despite_halts, drive_pump, self.pump, partial(self._during_halt, nursery))
-            await nursery.start(self.memory.run)
-            nursery.start_soon(self._beat)
-            nursery.start_soon(self._clock.run)
-            nursery.start_soon(self._do_housekeeping)
-            nursery.start_soon(watch_tls_files, self.config)
-            nursery.start_soon(self._certificates.run)
-            nursery.start_soon(self._wire.run, self.replication.replicator)
-            await nursery.start(self.replication.run)
-            await nursery.start(self.jobs.run)
-            nursery.start_soon(self.backups.run)
-            # Create the service first: it locks the directory.
-            service = self._make_service(port) if self.config.is_member else None
-            if service is not None:  # the saved settings decide which files hold the data
-                self.settings = ClusterSettings(
-                    self.config, service, lambda: self.users.member_login, self._databases
-                )
-                self.settings.applied.on_namespaces = self.namespaces.take_decision
-                with self.persistence.before_loading():
-                    self.settings.apply()
-                    if self.users.siblings is not None and self.users.siblings.resumes_log():
-                        self.config.set_many([("appendonly", "yes")])
-            else:
-                self.namespaces.read_file()
-            self._spool.remove_leftovers()
-            found = await self.persistence.stored.find(
-                log_is_switched=self.settings is not None and self.settings.applied.decides("appendonly")
-            )
-            replica_of = None
-            if service is not None:  # a member votes while it loads its data
-                await self._join_cluster(nursery, port, service)
-            else:
-                option = _address(self._replica_of, "--replica-of") if self._replica_of else None
-                replica_of = ReplicaOf(self.config, self.replication, option)
-            with self._loading:
-                await self._load(found)
-                self.loaded.set()
-            if self.settings is not None:  # newer ones wait for the end of the loading
-                await nursery.start(self.settings.run)
-            if replica_of is None:
-                pass  # the cluster decides
-            elif replica_of.primary is not None:
-                self.replication.replicate(*replica_of.primary)
-            elif not self.replication.copy.is_leading:
-                self.replication.become_primary()
+            await self._start_tasks(nursery)
+            await self._take_role(nursery, port)
+
             self.ports.open()
             self.memcached.open()
             nursery.start_soon(self._scheduler.run)
             task_status.started(port)
+
             while True:
                 await self._stop.wait()
                 with self._leaving:
@@ -481,16 +460,83 @@ class Node:
                     break
             nursery.cancel_scope.cancel()
 
+    async def _start_tasks(self, nursery: trio.Nursery) -> None:
+        """Starts what every node runs, whatever its role."""
+        self.replication.data.begin_loading()  # before /readyz can be asked
+        await nursery.start(withhold_while_marked, Path(self.config.text("dir")), withhold_data)
+        await nursery.start(despite_halts, serve_pages, self)
+        await nursery.start(despite_halts, drive_pump, self.pump, partial(self._during_halt, nursery))
+        await nursery.start(self.memory.run)
+
+        nursery.start_soon(self._beat)
+        nursery.start_soon(self._clock.run)
+        nursery.start_soon(self._do_housekeeping)
+        nursery.start_soon(watch_tls_files, self.config)
+        nursery.start_soon(self._certificates.run)
+
+        nursery.start_soon(self._wire.run, self.replication.replicator)
+        await nursery.start(self.replication.run)
+        await nursery.start(self.jobs.run)
+        nursery.start_soon(self.backups.run)
+
+    async def _take_role(self, nursery: trio.Nursery, port: int) -> None:
+        """Loads the data, and becomes a member of a cluster, a replica or a primary."""
+        # Create the service first: it locks the directory.
+        service = self._make_service(port) if self.config.is_member else None
+        if service is not None:
+            self._apply_saved_settings(service)
+        else:
+            self.namespaces.read_file()
+
+        self._spool.remove_leftovers()
+        log_is_switched = self.settings is not None and self.settings.applied.decides("appendonly")
+        found = await self.persistence.stored.find(log_is_switched=log_is_switched)
+
+        replica_of = None
+        if service is not None:  # a member votes while it loads its data
+            await self._join_cluster(nursery, port, service)
+        else:
+            option = _address(self._replica_of, "--replica-of") if self._replica_of else None
+            replica_of = ReplicaOf(self.config, self.replication, option)
+
+        with self._loading:
+            await self._load(found)
+            self.loaded.set()
+        if self.settings is not None:  # newer ones wait for the end of the loading
+            await nursery.start(self.settings.run)
+
+        if replica_of is None:  # the cluster decides
+            return
+        if replica_of.primary is not None:
+            self.replication.replicate(*replica_of.primary)
+        elif not self.replication.copy.is_leading:
+            self.replication.become_primary()
+
+    def _apply_saved_settings(self, service: Service) -> None:
+        """They decide which files hold the data."""
+        self.settings = ClusterSettings(
+            self.config, service, lambda: self.users.member_login, self._databases
+        )
+        self.settings.applied.on_namespaces = self.namespaces.take_decision
+
+        with self.persistence.before_loading():
+            self.settings.apply()
+            if self.users.siblings is not None and self.users.siblings.resumes_log():
+                self.config.set_many([("appendonly", "yes")])
+
     def _during_halt(self, nursery: trio.Nursery) -> None:
         """Keeps the lease while a long request is halted, and ends one that prevents a shutdown."""
         if self.cluster is not None:
             self.cluster.shard_role.serving.during_halt()
         when_open(self._after_halt)
+
         if not self._stop.is_set() or nursery.cancel_scope.cancel_called:
             return
         stop_halted(b"TRYAGAIN the request was stopped: the node shuts down", STOP_AFTER_MS)
+
         if scripts_in(self.engine).running is None or self.persistence.must_save:
             return
+
         timeout_ms = 0 if self.persistence.discards else 1000 * self.config.integer("shutdown-timeout")
         since_ms = max(self._stop_asked_ms, self.engine.monotonic_now_ms)  # the engine has the script's start
         if boottime_ms() - since_ms >= timeout_ms + ABANDON_MS:
@@ -504,7 +550,9 @@ class Node:
 
     def _shard_replica_count(self) -> int:
         shard_id = self.replication.shard_id
-        return len(self.cluster.service.topology.replicas_of(shard_id)) if self.cluster and shard_id else 0
+        if self.cluster is None or not shard_id:
+            return 0
+        return len(self.cluster.service.topology.replicas_of(shard_id))
 
     def _own_address(self) -> Address:
         host = max(addresses_for_members(self.config), key=is_loopback)  # protected mode admits that one
@@ -521,6 +569,7 @@ class Node:
         self.engine.evictor.accept_excess()
         if found:
             self.ports.close()
+
         if self.cluster is not None:
             # Those decided since our last run. The task of the settings comes later, and reports an error.
             with contextlib.suppress(ValueError):
@@ -542,6 +591,7 @@ class Node:
             keyring=gossip_keyring(config),
             encryption=self._file_keys,
         )
+
         assert self._gossip_keys is not None
         watch_gossip_keys(config, service, self._gossip_keys)
         share_gossip_keys(config, service, self.users)
@@ -556,6 +606,7 @@ class Node:
         if stored is not None and stored.shard_id == service.core.meta.shard_id:
             # Set this before gossip starts. Otherwise the other members would conclude that we have no data.
             service.core.update_stored((stored.epoch, stored.offset))
+
         cluster_users = ClusterUsers(self.users, service, searches=self.searches)
         own_host = OwnHost(config, service)
         await nursery.start(reload_on_hangup, config, service)
@@ -564,6 +615,7 @@ class Node:
         except OSError as error:
             raise StartError(str(error)) from error
         nursery.start_soon(cluster_users.run)
+
         cluster = ClusterNode(
             self.engine,
             self.replication,
@@ -575,9 +627,11 @@ class Node:
         cluster.tags = tags = NodeTags(cluster, cluster.shard_role, self._peers)
         self.cluster = cluster
         assert self.settings is not None
+
         self.namespaces.voters = NamespaceVoters(cluster, self.settings)
         self.kinds = KindChanges(self, cluster.shard_role, self.settings)
         nursery.start_soon(self.kinds.run)
+
         self.follow = follow = FollowManager(
             cluster.shard_role,
             config,
@@ -591,12 +645,15 @@ class Node:
             work_us=lambda: time.thread_time_ns() // 1_000,
         )
         follow.settings = self.settings
+
         self._close_listeners.append(cluster.shard_role.migrations.imports.on_close)
         cluster.shard_role.files = self.persistence
         self.replication.data.begin_loading(stored)
+
         watch_announcement(config, service, port, cluster.prefer_endpoint, own_host.chosen)
         cluster.meeting = own_host.meeting
         nursery.start_soon(own_host.run)
+
         hot_keys = HotKeyNews(self.engine, self.replication, config, lambda: tags.serves)
         settings = self.settings
         assert settings is not None
@@ -610,6 +667,7 @@ class Node:
                 *cluster_users.info_fields(),
             ],
         }
+
         await nursery.start(follow.jobs.run)
         await nursery.start(cluster.run)
         nursery.start_soon(MessageLinks(self.pump, service, self.config).run)
@@ -627,15 +685,18 @@ class Node:
         if not self._waits_to_stop:
             return False
         self._waits_to_stop = False
+
         if not await self.persistence.finish():
             self._stay()
             return False
+
         report_stopping(self.config)
         self.ports.close()
         self.memcached.close()
         if self.cluster is not None and not self.cluster.election.leads:
             close_with_handover(self.pump)
         self.pump.close_all()
+
         if departure.loss:
             log.error("a failover may lose acknowledged writes: %s (shutdown-timeout)", departure.loss)
             self.exit_status = EXIT_WRITES_LOST
@@ -643,7 +704,8 @@ class Node:
 
     async def _depart(self) -> Departure:
         """Waits for the replicas, until none has made progress for `shutdown-timeout`."""
-        scope, save_at_s = self._drain_scope, trio.current_time() + EARLY_SAVE_S
+        scope = self._drain_scope
+        save_at_s = trio.current_time() + EARLY_SAVE_S
 
         def allow_more_time() -> None:
             nonlocal save_at_s
@@ -666,11 +728,13 @@ class Node:
         while True:
             now_ms = boottime_ms()
             period_ms = max(1, 1000 // self.config.integer("hz"))
-            before, commands = commands, self.engine.statistics()["commands"]
-            if 0 <= commands - before <= IDLE_COMMANDS and not self.housekeeping.more:
+            before = commands
+            commands = self.engine.statistics()["commands"]
+            is_idle = 0 <= commands - before <= IDLE_COMMANDS and not self.housekeeping.more
+            if is_idle:
                 period_ms = max(period_ms, self._idle_beat_ms())
-            due_ms = next_beat_ms(now_ms, period_ms)
-            await alarm.sleep(due_ms - now_ms)
+            await alarm.sleep(next_beat_ms(now_ms, period_ms) - now_ms)
+
             self.pump.tick()
             self.meter.sample(self.engine.monotonic_now_ms)
             turns = self.pump.take_turns()
@@ -678,6 +742,7 @@ class Node:
             self.meter.add_step(self.housekeeping.take_longest_us())
             self.meter.add_sleeps(*self.pump.take_sleeps())
             self.slow_commands.on_cycle("turn", turns[2])
+
             self._clock.tick()
             self._count_replicas()
             self.persistence.tick()
@@ -689,6 +754,7 @@ class Node:
             if search := used_service(self.engine):
                 search.tick()
             self.housekeeping.tick()
+
             # An idle node has no work left after one step, and so needs no turn of the other task.
             is_due = self.housekeeping.more or self.housekeeping.rest_ms(boottime_ms())
             if is_due or await run_as_request(self.housekeeping.step):
@@ -722,10 +788,10 @@ async def _enlist(cluster: ClusterNode, service: Service, wanted: str) -> None:
         shard = topology.shards.get(wanted)
         primary = shard.primary if shard is not None else ""
         if shard is None and ":" in wanted:
-            host, port = _address(wanted, "--replica-of")
-            primary = next(
-                (each.id for each in topology.members.values() if (each.host, each.port) == (host, port)), ""
-            )
+            address = _address(wanted, "--replica-of")
+            there = (each.id for each in topology.members.values() if (each.host, each.port) == address)
+            primary = next(there, "")
+
         if primary:
             try:
                 await cluster.replicate(primary)
@@ -736,11 +802,11 @@ async def _enlist(cluster: ClusterNode, service: Service, wanted: str) -> None:
         topology = await service.wait_changed(topology.version)
 
 
-def _address(text: str, flag: str) -> tuple[str, int]:
-    host, colon, port = text.rpartition(":")
-    if not colon or not host or not port.isdecimal() or not 0 < int(port) < 65536:
-        raise StartError(f"{flag} {text}: write it as host:port")
-    return host.strip("[]"), int(port)
+def _address(text: str, flag: str) -> Address:
+    with contextlib.suppress(BadView):
+        if (address := parse_address(text)).host:
+            return address
+    raise StartError(f"{flag} {text}: write it as host:port")
 
 
 async def serve(node: Node) -> None:
@@ -749,9 +815,11 @@ async def serve(node: Node) -> None:
     async with trio.open_nursery() as nursery:
         await nursery.start(despite_halts, stop_on_signals, node.stop_at_signal)
         port = await nursery.start(_run_and_cancel, node, nursery.cancel_scope)
+
         # The objects that exist now live as long as the process, so the collector need not scan them again.
         gc.collect()
         gc.freeze()
+
         for line in differing_defaults(node.config):
             log.warning("%s", line)
         log.info("ready: port %d, process %d", port, os.getpid())
@@ -782,12 +850,14 @@ def build_parser() -> argparse.ArgumentParser:
     )
     version = f"Grapevine v={REDIS_VERSION} grapevine={GRAPEVINE_VERSION}"  # scripts look for Redis's `v=`
     parser.add_argument("-v", "--version", action="version", version=version)
+
     parser.add_argument(
         "--defaults",
         choices=tuple(DEFAULTS),
         help="whose defaults apply (default: redis with FILE, or with --PARAMETER options and none that"
         " redis-server lacks; else grapevine)",
     )
+
     parser.add_argument(
         "--port", type=int, help="client port (default: 6379); the cluster bus uses this port + 10000"
     )
@@ -805,6 +875,7 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="SHARD|HOST:PORT",
         help="replicate this shard, or the primary at this address",
     )
+
     parser.add_argument(
         "--config", type=Path, metavar="FILE", help="configuration file, in redis.conf format"
     )
@@ -839,15 +910,20 @@ def load_config(arguments: argparse.Namespace) -> Config:
         settings.append(f"loglevel={arguments.log_level if arguments.log_level in LOG_LEVELS else 'notice'}")
     if arguments.cluster:
         settings.append("cluster-enabled=yes")
+
     if arguments.file and arguments.config:
         raise StartError(f"{arguments.file} and --config {arguments.config}: name one file, with `include`")
+
+    directives = [["dir", arguments.dir]] if arguments.dir else []
+    usual_defaults = "redis" if _is_redis_form(arguments) else "grapevine"
     config = Config.load(
         arguments.file or arguments.config,
         [*settings, *arguments.set],
         piped=arguments.piped,
-        directives=[*([["dir", arguments.dir]] if arguments.dir else []), *arguments.directives],
-        defaults=arguments.defaults or ("redis" if _is_redis_form(arguments) else "grapevine"),
+        directives=[*directives, *arguments.directives],
+        defaults=arguments.defaults or usual_defaults,
     )
+
     if config.text("join") and not config.is_member:
         needs = "--join needs --cluster" if arguments.join else "join needs cluster-enabled yes"
         raise StartError(f"{needs} or replication-group: only members of a cluster join one")
@@ -856,12 +932,16 @@ def load_config(arguments: argparse.Namespace) -> Config:
 
 def _is_redis_form(arguments: argparse.Namespace) -> bool:
     """Whether the command line was written for redis-server. --port, --bind and --dir fit both forms."""
-    own = ("cluster", "join", "replica_of", "config", "set", "log_level")
     if arguments.file or arguments.piped:
         return True
+
+    own_options = ("cluster", "join", "replica_of", "config", "set", "log_level")
+    if any(getattr(arguments, each) for each in own_options):
+        return False
+
     names = {words[0] for words in arguments.directives}
-    ours = {each.name for each in EFFECTIVE_PARAMETERS if each.grapevine_only}
-    return bool(names) and not (names & ours or any(getattr(arguments, each) for each in own))
+    own_names = {each.name for each in EFFECTIVE_PARAMETERS if each.grapevine_only}
+    return bool(names) and names.isdisjoint(own_names)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -873,6 +953,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     arguments = build_parser().parse_args(argv)
     log_to_stderr(arguments.log_level or "info")
     keep_pages()
+
     try:
         config = load_config(arguments)
         if config.text("logfile") or config.flag("daemonize"):  # the log does not go to the terminal
