@@ -39,7 +39,7 @@ class MeetingSide:
         replaced: a recovery has replaced it, so it takes no new members.
         removed: its only member was removed from another cluster.
         misplaced: its member runs among those of another cluster, which a new member is looking for.
-        has_several_seeds: its member's `join` names several members. An asker of 0.9 does not say so.
+        has_several_seeds: its member's `join` names several members.
     """
 
     cluster: str

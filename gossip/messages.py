@@ -319,8 +319,8 @@ class Meet:
     Attributes:
         alone: the sender's cluster has no other member.
         owns_slots: a slot of the sender's cluster is assigned.
-        automatic: the sender is trying its seeds. Senders before 0.8 do not say so.
-        has_several_seeds: it has other addresses to try. Senders before 0.10 do not say so.
+        automatic: the sender is trying its seeds.
+        has_several_seeds: it has other addresses to try.
         keys: its gossip keys, if it hands them over (handover.py).
     """
 
@@ -352,7 +352,7 @@ class MeetAnswer:
 
 @dataclass(frozen=True, slots=True)
 class TunnelHello:
-    """Begins a tunnel, and is repeated both in it and by UDP (tunnels.py). Since 0.10.
+    """Begins a tunnel, and is repeated both in it and by UDP (tunnels.py).
 
     Attributes:
         host, bus_port: the sender's bus, which a connection's own address does not tell.

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("grapevine.cluster")
 
-EVAL_SCRIPTS: Final = b"EVAL-SCRIPTS"  # a kind that nodes of 0.9 refuse
+EVAL_SCRIPTS: Final = b"EVAL-SCRIPTS"
 
 Commands = list[tuple[bytes, ...]]
 

@@ -9,10 +9,7 @@ if TYPE_CHECKING:
 
 
 def failed_shards(before: Topology, now: Topology) -> list[str]:
-    """The shards of `before` whose primary has since been replaced, or has restarted, without a handover.
-
-    A primary of 0.9 does not record its handover, which therefore counts as a failure.
-    """
+    """The shards of `before` whose primary has since been replaced, or has restarted, without a handover."""
     return [name for name, old in before.shards.items() if _has_failed(old, now.shards.get(name, old))]
 
 

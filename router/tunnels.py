@@ -372,7 +372,7 @@ async def _ask_for_tunnel(connection: MemberConnection, attempt: _Attempt, token
         return await _last_reply(connection, 1)
 
     await _greet(connection)
-    await ask("TUNNEL-TOKEN", token)  # a node of 0.11 refuses it, which does no harm
+    await ask("TUNNEL-TOKEN", token)
 
     for version in TUNNEL_VERSIONS:
         answer = await ask("TUNNEL", version)

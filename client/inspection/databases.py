@@ -67,7 +67,7 @@ def databases_of(members: Views) -> list[Database]:
 
 
 def layout_of(view: NodeView) -> DatabaseLayout:
-    """The layout that a member reports. Older members spread database 0, as far as tools can tell."""
+    """The layout that a member reports. Any other server counts as one that spreads database 0."""
     text = view.info.get("grapevine_databases_spread", "0")
     return DatabaseLayout.parse(view.number("grapevine_databases") or 16, text)
 
@@ -110,7 +110,7 @@ class Selection(NamedTuple):
 
 
 async def selection_of(node: Connection) -> Selection | None:
-    """None if the server cannot tell, as Redis and versions before 0.8. Every user may ask."""
+    """None if the server cannot tell, as Redis. Every user may ask."""
     match await node.request("HELLO", "DATABASES"):
         case [int(number), int(count), bytes(text)]:
             return Selection(number, count, DatabaseLayout.parse(count, text.decode()) if text else None)

@@ -62,7 +62,7 @@ ROUTERS_WAIT_STEPS: Final = 10
 _GREETING: Final = b"CLIENT SETNAME grapevine-messages\r\nRELAY\r\n"
 _REFUSED: Final = (b"-NOAUTH", b"-WRONGPASS", b"-NOPERM")
 _NO_REPLIES: Final = b"CLIENT REPLY OFF\r\n"
-_PROBE: Final = encode_command("RELAY", "PROBE")  # a node of 0.9 never answers it
+_PROBE: Final = encode_command("RELAY", "PROBE")
 
 RELAY: Final = command(
     "relay", -1, "admin noscript loading stale",

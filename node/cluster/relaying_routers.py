@@ -1,7 +1,7 @@
 """Lets the routers empty their primary endpoints before a planned failover (router/endpoints.py).
 
-An endpoint relays bytes, so it cannot send a held request to the successor. A router that is gone, silent or
-older than 0.10 is left out: the failover matters more.
+An endpoint relays bytes, so it cannot send a held request to the successor. A router that is gone or
+silent is left out: the failover matters more.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 def _check_leads(session: Session) -> None:
     """Makes a proxy resend a change of scripts that reaches a former primary, where it would stay.
 
-    A proxy of 0.9 loads scripts at replicas on purpose, after READONLY. Half a transaction cannot be resent.
+    After READONLY, a connection has chosen a replica on purpose. Half a transaction cannot be resent.
     """
     is_for_shard = session.name == ROUTER_NAME and not session.readonly_mode and session.may_block
     if is_for_shard and session.engine.cluster and not node_of(session).replication.copy.is_leading:

@@ -147,7 +147,7 @@ class ClockJumps:
             except (NoAnswer, BadView) as error:
                 log.debug("cannot compare the clock with %s: %s", address, error)
                 return
-            steady = info.get("grapevine_clock_steady_ms", "")  # 0.6.0 does not report its jumps
+            steady = info.get("grapevine_clock_steady_ms", "")  # a Redis primary does not report its jumps
             is_steady = steady.isdecimal() and int(steady) > steady_ms_min
             wall_us, offset = info.get("server_time_usec", ""), info.get("grapevine_clock_offset_ms", "0")
             if (is_steady or not if_steady) and wall_us.isdecimal() and offset.removeprefix("-").isdecimal():

@@ -24,7 +24,7 @@ COVERED_READS_MIN: Final = 0.75  # a cluster has a curve if shards with this sha
 _STATUS: Final = "hit_ratio_status"
 _READS: Final = "hit_ratio_window_reads"
 _REFUSED: Final = "hit_ratio_refused_writes"
-# They compare the sample with the exact counters. Members of 0.7.0 lack them.
+# They compare the sample with the exact counters.
 UNSAMPLED: Final = ("hit_ratio_unsampled_misses", "hit_ratio_unsampled_bytes")
 _ACTUAL: Final = "hit_ratio_actual"
 _AGE: Final = "eviction_age_seconds"

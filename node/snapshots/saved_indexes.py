@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from node.engine.requests.reply import Reply
     from node.engine.requests.session import Session
 
-# The reply to FT._SHARD VERSION. With a lower one, a member of 0.10 would create indexes of an older version.
+# The reply to FT._SHARD VERSION. Members ask for it to check their login.
 SEARCH_LEVEL: Final = 4
 CATALOG_FIELD: Final = b"search-indexes"
 GRAPH_FIELD: Final = b"search-graph"

@@ -132,5 +132,5 @@ async def _fetch(helper: Backend, backends: list[Backend]) -> list[Backend]:
         helper.ask(question, partial(on_reply, backend, backend.received_bytes))
     await answered.wait()
 
-    # Any other reply is a null, the error of a node of 0.11, or the mark of a broken helper.
+    # Any other reply is a null, or the mark of a broken helper.
     return [each for each, reply in replies.items() if reply.startswith(b"$") and not each.closing]

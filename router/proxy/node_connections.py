@@ -70,7 +70,6 @@ SELECTS_FIELD: Final = b"$7\r\nselects\r\n:1\r\n"
 RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
 WITHDRAWS_POPS_FIELD: Final = b"$14\r\nwithdraws_pops\r\n:1\r\n"
 KEEPS_REPLIES_FIELD: Final = b"$13\r\nkeeps_replies\r\n:1\r\n"
-TRACKS_NAMES_FIELD: Final = b"$12\r\ntracks_names\r\n:1\r\n"
 ID_FIELD: Final = re.compile(rb"\$2\r\nid\r\n:(\d+)\r\n")
 FENCES_MESSAGES_NOTE: Final = "fences messages"  # in Session.notes: whether its node's HELLO has that field
 
@@ -270,8 +269,7 @@ class NodeConnections:
     async def change_database(self, identity: Identity) -> None:
         """Takes a tracking client's connections into another database, so that the nodes go on tracking.
 
-        A connection that does not follow is closed, which invalidates the cache. That includes those to
-        nodes of 0.10, which track the stored names of one whole database.
+        A connection that does not follow is closed, which invalidates the cache.
         """
         commands = identity.change_from(self.identity)
         self.identity = identity
@@ -280,7 +278,7 @@ class NodeConnections:
 
         async def change(backend: Backend) -> None:
             replies = await send_and_wait(backend, b"".join(commands), len(commands))
-            if TRACKS_NAMES_FIELD in replies[-3] and not any(each.startswith(b"-") for each in replies):
+            if not any(each.startswith(b"-") for each in replies):
                 behind.remove(backend)
 
         with trio.move_on_after(DIAL_S):
