@@ -15,6 +15,7 @@ from deploy.following.fence import REPLICAS
 from deploy.following.follower import read_progress, require_follow
 from deploy.following.footprint import Footprint, measure, reported_bytes
 from deploy.following.parity_checks import check_parity, evictions, evicts_more
+from deploy.following.passwords import differing_passwords
 from deploy.following.settings import settings_left_behind
 from deploy.following.side import Layout, databases
 from deploy.following.switch_checks import (
@@ -149,6 +150,7 @@ async def check(
     found += await check_parity(source, cluster, traffic or await read_traffic(source))
     found += await check_switch_sides(source, cluster, way_back=way_back)
     found += await settings_left_behind(source, cluster)
+    found += await differing_passwords(source, cluster)
     if users:
         found += await extra_users(cluster, source)
     keys = sum(node.keys for node in cluster.primaries)
@@ -174,7 +176,8 @@ async def before_switch(old: Layout, new: Layout) -> list[Finding]:
     if not new.is_grapevine:
         return []
     progress = await read_progress(new)
-    options, found = progress.newest, [*evictions(old, new)]
+    options = progress.newest
+    found = [*evictions(old, new), *await differing_passwords(old, new)]
     if not old.is_grapevine:
         found += [each async for each in _commands(new, old, options.skip_types)]
     # A node of 0.5.0 does not report its options, only the failure.
