@@ -10,6 +10,9 @@ writes at the same time:
 - A fence is lifted only when no ticket that it covers can promote any more.
 
 The pause only spares writers an error when the switch is called off.
+
+A source that stops right after the switch is *held* instead: its pause goes on. A fence's error would end
+workers such as Celery's, which outlive a connection that waits and closes.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from typing import Final
 from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView
+from client.resp import ErrorReply
 from deploy.following.acceptance import refusal, unaccepted
 from deploy.following.actions import (
     Choose,
@@ -58,6 +62,7 @@ SAMPLE_KEYS: Final = 1_000
 TIMEOUT_S: Final = 10.0
 POLL_MS: Final = 5
 PAUSE_MARGIN_MS: Final = 5_000  # extra pause time, so that the fence can be lifted before the pause expires
+HOLD_MS: Final = 7 * 86_400_000  # for an interrupted run to be repeated
 LAST_BYTES_MS: Final = 500  # time for the last bytes that a server sent before it was sealed
 RESUME_MS: Final = 10_000  # time for links to reconnect to a server that an earlier switch left sealed
 DIFFERENCES_SHOWN: Final = 5
@@ -81,6 +86,7 @@ class SwitchOptions:
     writers_stopped: go on even if the source cannot be fenced.
     accept: the names of problems that must not stop the switch.
     dry_run: make only the checks that precede the pause, and change nothing.
+    source_stops: the caller stops the source next, so hold it if it can pause.
     """
 
     sample_keys: int = SAMPLE_KEYS
@@ -88,6 +94,7 @@ class SwitchOptions:
     writers_stopped: bool = False
     accept: Collection[str] = ()
     dry_run: bool = False
+    source_stops: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +128,7 @@ class SwitchCore(Core[Switched]):
         self._accepted = {*options.accept, *[WEAK_FENCE] * options.writers_stopped}
         self._tickets: list[int] = []  # our ticket, then earlier ones that can no longer promote
         self._warnings: list[str] = []
-        self._can_fence = self._inherited = self._beside_others = False
+        self._can_fence = self._inherited = self._beside_others = self._holds = False
         # What may have happened to the source, and must be undone if the switch is called off.
         self._paused = self._fenced = self._sealed = self._saved = False
 
@@ -149,7 +156,8 @@ class SwitchCore(Core[Switched]):
         self.deadline_ms = None
         yield from self._promote()
         pause_ms = self.now_ms - began_ms
-        yield from self._end_pause()
+        if not self._holds:
+            yield from self._end_pause()
         return Switched(self._old, self._new, pause_ms, len(keys), tuple(dict.fromkeys(self._warnings)))
 
     # -- before the pause
@@ -230,8 +238,9 @@ class SwitchCore(Core[Switched]):
         """Returns when the source takes no more writes, and the follower's primaries have the last one."""
         self._paused = True
         pause_ms = int(self._options.timeout_s * 1000) + PAUSE_MARGIN_MS
-        yield from self._send_to_primaries(("CLIENT", "PAUSE", pause_ms, "WRITE"))
-        if self._can_fence:
+        has_paused = yield from self._send_to_primaries(("CLIENT", "PAUSE", pause_ms, "WRITE"))
+        self._holds = self._options.source_stops and has_paused and not self._inherited
+        if self._can_fence and not self._holds:
             self._fenced = True
             yield from self._fence.close(
                 self._tickets, str(self._follower), beside_others=self._beside_others
@@ -244,9 +253,12 @@ class SwitchCore(Core[Switched]):
                 return
             yield from self._unseal()
 
-    def _send_to_primaries(self, words: Words) -> Steps[None]:
-        """Ignores error replies, because Redis before 6.2 and hosted services cannot pause writes."""
-        yield from send(self._source, (Request(node.address, [words]) for node in self._old.primaries))
+    def _send_to_primaries(self, words: Words) -> Steps[bool]:
+        """Returns whether all have accepted it. Redis before 6.2 and hosted services cannot pause writes."""
+        requests = (Request(node.address, [words]) for node in self._old.primaries)
+        return not any(
+            isinstance(reply, ErrorReply) for (reply,) in (yield from send(self._source, requests))
+        )
 
     def _ends(self) -> Steps[dict[str, int]]:
         """The end of each stream of the source."""
@@ -287,7 +299,7 @@ class SwitchCore(Core[Switched]):
     @property
     def _needs_seal(self) -> bool:
         sealable = self._can_fence and self._old.is_single and WEAK_FENCE not in self._accepted
-        return sealable and scripts_pass(self._old)
+        return sealable and scripts_pass(self._old) and not self._holds
 
     def _seal(self, reached: Positions) -> Steps[bool]:
         """Seals the source. False if a script wrote at the last moment, and the seal cut off that write."""
@@ -331,6 +343,10 @@ class SwitchCore(Core[Switched]):
         yield from self._inspect()
         if self._options.sample_keys and (found := (yield Compare(self._old, self._new, keys))):
             raise Failed("; ".join(found[:DIFFERENCES_SHOWN]))
+        if self._holds:
+            if not (yield from self._send_to_primaries(("CLIENT", "PAUSE", HOLD_MS, "WRITE"))):
+                raise Failed("it refuses a longer pause")
+            return
         if not self._can_fence:
             self._warnings.append(f"{self._source} still accepts writes, and they are not copied")
             return
@@ -380,7 +396,8 @@ class SwitchCore(Core[Switched]):
         except Failed as error:
             if has_tickets(self._new) and (yield from self._revokes_ticket()):
                 raise (yield from self._call_off(str(error))) from None
-            yield from self._end_pause()
+            if not self._holds:
+                yield from self._end_pause()
             raise Undecided(
                 f"{self._source} refuses writes, and {self._follower} has not confirmed that it takes them"
                 f" ({error}): repeat the switch"

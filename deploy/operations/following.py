@@ -64,6 +64,7 @@ class FollowOptions:
     Attributes:
         watch, timeout: in seconds.
         needs_cluster: the user has named the cluster, so a check of the source alone counts as a failure.
+        source_stops: see SwitchOptions.
     """
 
     accept: Sequence[str] = ()
@@ -80,6 +81,7 @@ class FollowOptions:
     writers_stopped: bool = False
     dry_run: bool = False
     needs_cluster: bool = False
+    source_stops: bool = False
 
 
 class FollowAction:
@@ -239,6 +241,7 @@ class FollowAction:
             writers_stopped=options.writers_stopped,
             accept=options.accept,
             dry_run=options.dry_run,
+            source_stops=options.source_stops,
         )
 
     async def _agrees(self, old: Layout, new: Layout, stop: trio.Event, accepted: Sequence[str] = ()) -> bool:
@@ -319,6 +322,11 @@ class FollowAction:
     async def _conclude(self, done: Switched, skip_types: Sequence[str] = ()) -> None:
         """Reports a switch, and opens the way back."""
         old, new, note = done.old, done.new, self._reporter.note
+        if self._options.source_stops:  # the writers still wait, and keep their address
+            for text in done.warnings:
+                note(f"warning: {text}")
+            return
+
         note(
             f"{(await entrances(new)).announcement(is_for_plain=not old.has_slots)}. Writers were paused for"
             f" {done.pause_ms:.0f} ms, and {done.compared} keys were compared"
