@@ -4,28 +4,17 @@ from __future__ import annotations
 
 import argparse
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
-from urllib.parse import parse_qsl, unquote, urlsplit
+from typing import TYPE_CHECKING, Final
+
+from deploy.urls import Url, parse_url
 
 if TYPE_CHECKING:
     from client.topology import Address
 
 HOST: Final = "127.0.0.1"
 PORT: Final = 7000
-URL_PORT: Final = 6379  # for a URL without a port
 PORT_MAX: Final = 65_535
 PASSWORD_WARNING: Final = "Warning: Using a password with '-a' on the command line interface may not be safe."
-
-
-class Url(NamedTuple):
-    """A parsed `redis://user:password@host:port/database`. The scheme `rediss` means TLS."""
-
-    tls: bool
-    user: str
-    password: str
-    host: str
-    port: int
-    database: int = 0
 
 
 def port(text: str) -> int:
@@ -36,28 +25,10 @@ def port(text: str) -> int:
 
 
 def url(text: str) -> Url:
-    """Parses a URL. Errors never quote it: in a malformed URL, any part may be the password."""
     try:
-        parts = urlsplit(text)
-        found = parts.port or URL_PORT
-    except ValueError:
-        parts, found = urlsplit(""), 0
-    # A password with / ? or # ends the authority early, and a part of it would be taken for the host.
-    cut_short = "@" in parts.path + parts.query + parts.fragment
-    if parts.scheme not in ("redis", "rediss") or not parts.hostname or cut_short:
-        raise argparse.ArgumentTypeError(
-            "write it as rediss://user:password@host:port, and percent-encode the password: %2F for /, %40"
-            " for @, %3F for ?, %23 for #, %25 for %, %5B and %5D for brackets"
-        )
-    database = dict(parse_qsl(parts.query)).get("db", parts.path.strip("/"))
-    return Url(
-        parts.scheme == "rediss",
-        unquote(parts.username or ""),
-        unquote(parts.password or ""),
-        parts.hostname,
-        found,
-        int(database) if database.isdecimal() else 0,
-    )
+        return parse_url(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def password_file(path: str) -> str:

@@ -28,13 +28,17 @@ SOURCES = (
     "manage/",
 )
 ROOMS = (*(room.rstrip("/") for room in SOURCES), "tests", "docs", ".ci")
+# The user's own cluster.toml is none of ours.
 # In the text: `pump.pyx`, `node/server.py`, and in drawings without the quotes: node/engine/requests/resp.pyx
-FILE = re.compile(r"(?<![\w/.*-])(?:[\w.-]+/)*[\w-]+\.(?:pyx|pxd|pyi|py|md|toml|sh)\b(?![\w/*])")
+FILE = re.compile(
+    r"(?<![\w/.*-])(?!cluster\.toml)(?:[\w.-]+/)*[\w-]+\.(?:pyx|pxd|pyi|py|md|toml|sh)\b(?![\w/*])"
+)
 LINK = re.compile(r"\]\((?!https?:)([^)#]+)")
 ANCHOR = re.compile(r"\]\(([\w./-]*)#([^)]+)\)")
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 COMMAND = re.compile(
-    r"grapevine ((?:up|down|setup|status|scale|rebalance|backups?|restore|console|node|router|chaos|bench)\b"
+    r"grapevine ((?:up|down|apply|setup|status|scale|rebalance|backups?|restore|console|node|router"
+    r"|chaos|bench)\b"
     r"(?: [a-z][a-z_-]*)*)"
     r"([^`|]*)"
 )

@@ -34,7 +34,7 @@ ORDER = (
 )
 # The entry point starts every program, and imports one only when it is used.
 DISPATCHERS = {Path("deploy/cli.py")}
-OPERATIONS = ("operations", "backups", "following", "machines", "advice", "activity")
+OPERATIONS = ("operations", "backups", "following", "machines", "apply", "advice", "activity")
 PARSES_OR_PRINTS = re.compile(
     r"\bargparse\b|^ *(?:lazy )?(?:from|import) rich\b|(?<![\w.])(?:print|input)\(", re.MULTILINE
 )

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 import grapevine
+from deploy.apply.ssh import SCRIPTS
 from tests.support.import_graph import IMPORT
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -122,7 +123,7 @@ def test_sources_are_packed_whole_and_the_wheel_has_what_runs(tmp_path: Path) ->
         ("deploy", ".conf"),
     }
     extra |= {("deploy", ".service")}
-    wanted |= {Path("deploy/monitoring/dashboard.json"), Path("deploy/machines/provision.sh")}
+    wanted |= {Path("deploy/monitoring/dashboard.json"), *(Path("deploy/apply", each) for each in SCRIPTS)}
     extra |= {("console", suffix) for suffix in (".html", ".css", ".js", ".svg", ".txt")}
     assert carried == wanted | {path for path in rooms if (path.parts[0], path.suffix) in extra}
 

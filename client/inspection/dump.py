@@ -32,7 +32,7 @@ def remote_nodes(views: Iterable[NodeView | str]) -> list[Finding]:
             f"this drop-in has nodes on several machines ({', '.join(sorted(hosts))}), but its dump, down and"
             " restart cover only the nodes that grapevine up has started",
             "While a remote node is a primary, the dump does not follow its writes. Use grapevine backup, and"
-            " move to a cluster of grapevine setup (docs/operate/three-machines.md).",
+            " move to a cluster of grapevine apply (docs/operate/three-machines.md).",
         )
     ]
 

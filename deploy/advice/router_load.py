@@ -93,7 +93,7 @@ def _how_to_add(busy: NodeView, routers: Sequence[NodeView]) -> str:
     if busy.number("grapevine_pod"):
         return f"run helm upgrade with --set router.replicaCount={len(routers) + 1}"
     if busy.info.get("machine") == CONTAINERS_MACHINE:
-        return "move to machines with grapevine setup --routers 2, because containers cannot share a port"
+        return "move to machines with grapevine apply and routers = 2, because containers cannot share a port"
 
     count = sum(each.address.host == busy.address.host for each in routers)
     directory = cluster_directory(busy.pid) if is_loopback(busy.address.host) else ""
@@ -105,7 +105,7 @@ def _how_to_add(busy: NodeView, routers: Sequence[NodeView]) -> str:
         return f"start it on another machine, because {ROUTERS_MAX} can share a port at most"
 
     if busy.info.get("config_file", "").startswith(f"{INSTALLED}/"):
-        return f"run grapevine setup --routers {count + 1}, and install its files on the machines"
+        return f"set routers = {count + 1} in the cluster's file, and run grapevine apply"
     scale = f"grapevine scale --routers {count + 1}"
     if directory:
         return f"run {scale} --dir {shlex.quote(directory)}"

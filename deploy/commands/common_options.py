@@ -11,6 +11,7 @@ from deploy.commands.table import CHANGING, TALKING
 from node.config.argument_parser import Parser, command_parsers
 
 DIRECTORY: Final = Path(".cluster")
+CLUSTER_FILE: Final = Path("cluster.toml")
 
 
 class BadOptions(Exception):
@@ -43,8 +44,9 @@ def add_directory(parser: argparse.ArgumentParser) -> None:
 def add_common_options(parser: Parser) -> None:
     """Gives each command the common options that it lacks."""
     parser.set_defaults(
-        dry_run=False, yes=False, password=None, cluster_directory=None, skips_cluster_here=False
-    )
+        dry_run=False, yes=False, password=None, cluster_directory=None, cluster_file=None,
+        skips_cluster_here=False, is_address_from_file=False,
+    )  # fmt: skip
     for name, each in command_parsers(parser):
         each.set_defaults(changes=name in CHANGING)
         if name.partition(" ")[0] in TALKING:
@@ -56,6 +58,11 @@ def add_common_options(parser: Parser) -> None:
                     help="take the address, the login and TLS from this directory of grapevine up"
                     f" (default: {DIRECTORY}, if it holds a cluster and no address is given)",
                 )  # fmt: skip
+            each.add_argument(
+                "-f", "--file", type=Path, metavar="FILE", dest="cluster_file",
+                help="take the address, the login and TLS from this file of grapevine apply (default:"
+                f" {CLUSTER_FILE}, if it has been applied and no other cluster is here or named)",
+            )  # fmt: skip
             each.add_argument("--no-auth-warning", action="store_true", help="do not warn about -a")
         if name in CHANGING:
             if not each.has_option("--dry-run"):

@@ -17,7 +17,7 @@ from client.errors import Failed
 from client.login import MEMBER_USER, Login, present_login
 from client.tls import is_for_members, present_tls, trusting
 from client.topology import Address, parse_address
-from deploy.access_options import Url, add_access, password_file, url
+from deploy.access_options import add_access, password_file, url
 from deploy.commands.backup_options import add_skip_types
 from deploy.commands.target import access_directory, named_member, target_of
 from deploy.following.bridge import bridge_in
@@ -29,6 +29,7 @@ from deploy.local.access.users import config_of_members
 from deploy.local.interrupts import until_interrupted
 from deploy.local.record import existing_record
 from deploy.operations.following import ACTIONS, FollowAction, FollowOptions
+from deploy.urls import Url
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen

@@ -13,14 +13,14 @@ from importlib import import_module
 from typing import NoReturn
 
 from deploy.commands.common_options import BadOptions, add_common_options
-from deploy.commands.table import COMMANDS, GROUPS
+from deploy.commands.table import COMMANDS, GROUPS, TALKING
 from node.config.argument_parser import Parser
 from node.version import GRAPEVINE_VERSION
 lazy from deploy.commands.first_guesses import command_hint, option_hint, order_hint
 lazy from deploy.commands.plain_screen import FAILURES, PlainScreen
 lazy from deploy.commands.screen import Screen
 lazy from deploy.commands.suggestions import with_target
-lazy from deploy.commands.target import keep_typed_password
+lazy from deploy.commands.target import keep_typed_password, take_from_file
 
 
 class CommandParser(Parser):
@@ -95,6 +95,8 @@ def _on_screen(options: argparse.Namespace) -> int:
     screen.with_target = partial(with_target, options)
     screen.asks = not (options.yes or options.dry_run)
     try:
+        if options.command in TALKING:
+            take_from_file(options)
         if options.password is not None:
             keep_typed_password(options)
         return _flushed(import_module(COMMANDS[options.command].module).run(options, screen))

@@ -22,7 +22,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Removes all nodes and routers of a machine from its cluster, while clients keep working. If the"
         " machine runs, other nodes get its data first. To replace it, start the new machine before. See"
-        " docs/operate/several-machines.md."
+        " docs/operate/by-hand.md."
     )
     parser.add_argument("machine", metavar="MACHINE", help="its IP address or name")
     parser.add_argument("--shards", type=int, metavar="N", help="shards afterwards (default: as many as now)")

@@ -20,7 +20,7 @@ _COMMAND: Final = rf"(?<![\w/-])grapevine (?:{_NAMES})(?![\w-])"
 # Elsewhere, `grapevine up` is the name of the launcher, or starts a new cluster.
 _UP_AGAIN: Final = r"grapevine down\b.*? and (?:grapevine )?up\b"
 _CLAUSE_END: Final = r"[,;.] |\n| grapevine "
-_NEEDS_NO_TARGET: Final = r" (?:--dir|--host|--port|--url|-p|-u|--help)\b"
+_NEEDS_NO_TARGET: Final = r" (?:--dir|--file|--host|--port|--url|-p|-u|--help)\b"
 
 
 def with_target(options: argparse.Namespace, text: str) -> str:
@@ -32,6 +32,10 @@ def with_target(options: argparse.Namespace, text: str) -> str:
     words = ["--dir", str(directory)] if directory else []
     talks = options.command in TALKING
     address, access = (_address_words(options), _access_words(options)) if talks else ([], [])
+    if options.cluster_file is not None:
+        words = ["--file", str(options.cluster_file)]
+        address = [] if options.is_address_from_file else address
+        access = _pairs(user=options.user) if talks else []
 
     with suppress(FileNotFoundError):  # the working directory was deleted, so no message has this path
         path = str((directory or DIRECTORY).absolute())

@@ -44,8 +44,14 @@ GROUPS: Final = {
             changes=True,
         ),
         Command(
+            "apply",
+            "create, change or upgrade a cluster on several machines, from one file",
+            "deploy.commands.apply",
+            changes=True,
+        ),
+        Command(
             "setup",
-            "write the files for a cluster on several machines, or a Compose file",
+            "write a Compose file for a cluster of containers on one host",
             "deploy.commands.setup",
             changes=True,
         ),

@@ -18,7 +18,7 @@ from client.login import log_in_as, present_login
 from client.tls import present_tls, speak_tls
 from client.topology import Address, is_loopback
 from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
-from deploy.commands.common_options import DIRECTORY, BadOptions
+from deploy.commands.common_options import CLUSTER_FILE, DIRECTORY, BadOptions
 from deploy.commands.table import COMMANDS
 from deploy.commands.target_rule import Target, choose_target
 from deploy.local.access.own_login import keep_login
@@ -27,6 +27,9 @@ from deploy.local.member_to_ask import member_to_ask
 from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, existing_record
 from deploy.local.report import TARGET_MARK
+from deploy.urls import Url
+lazy from deploy.apply.access import Access, access_in, member_of
+lazy from deploy.apply.cluster_file import directory_of
 
 
 def target_of(options: argparse.Namespace) -> Target:
@@ -101,6 +104,51 @@ def directory_or_address(options: argparse.Namespace) -> Path | Address:
     address = _given_address(options)
     _announce(None, address)
     return address
+
+
+def take_from_file(options: argparse.Namespace) -> None:
+    """Fills in the options that the file of `grapevine apply` stands for, unless the user has given them."""
+    has_address = options.url or options.host or options.port
+    if options.cluster_file is None:
+        is_elsewhere = has_address or options.cluster_directory or _holds_cluster(DIRECTORY)
+        if is_elsewhere or not (CLUSTER_FILE.exists() and directory_of(CLUSTER_FILE).exists()):
+            return
+        options.cluster_file = CLUSTER_FILE
+    elif options.cluster_directory:
+        raise BadOptions("--file and --dir name two clusters: give one", 2)
+
+    access = _access_of(options.cluster_file)
+    options.cacert = options.cacert or access.ca_file
+    if not options.cert:
+        options.cert = access.cert_file
+        options.key = access.key_file
+    if not (
+        options.user or options.password or options.password_file or (options.url and options.url.password)
+    ):
+        log_in_as(access.login)
+
+    options.is_address_from_file = not has_address
+    if not has_address:
+        options.url = Url(True, "", "", *trio.run(member_of, access.side()))
+    elif options.host and not options.port:
+        options.port = access.routers[0].port
+
+
+def enter_file(path: Path) -> Address:
+    """Sets the process's login and TLS for the cluster of this file. Returns a member's address."""
+    side = _access_of(path).side()
+    log_in_as(side.login)
+    speak_tls(side.tls)
+    return trio.run(member_of, side)
+
+
+def _access_of(path: Path) -> Access:
+    directory = directory_of(path)
+    if (access := access_in(directory)) is None:
+        raise BadOptions(
+            f"{directory} has no cluster's secrets: restore it, or first run grapevine apply {path}"
+        )
+    return access
 
 
 def keep_typed_password(options: argparse.Namespace) -> None:

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import re
+import secrets
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+import trio
+
+from client.call import Refused
 from client.errors import Failed
 from client.inspection.finding import Finding
 from client.login import Login
@@ -13,6 +19,7 @@ from deploy.following.fence import FENCE, REPLICAS, scripts_pass
 from deploy.following.follower import read_progress
 from deploy.following.side import Layout, for_each, used_databases
 
+PROBE_S: Final = 0.05
 WEAK_FENCE: Final = "weak-fence"
 BRIDGE_HINT: Final = "--back --through BRIDGE (docs/start/migration.md)"
 FENCED_SOURCE: Final = "fenced-source"
@@ -113,6 +120,37 @@ async def is_fenced(server: Layout) -> bool:
     """Whether a switch has fenced this side, which is no Grapevine cluster. Raises Failed."""
     replicas = await config_of(server, REPLICAS) or ""
     return replicas.isdecimal() and int(replicas) >= FENCE
+
+
+async def is_held(source: Layout) -> bool:
+    """Whether its writes are paused, as a switch leaves a source that stops next. False in any doubt.
+
+    Redis 7 tells that only to a writer. So this deletes an absent key, and looks whether that waits.
+    """
+    side, address = source.side, source.primaries[0].address
+    name = f"grapevine-probe-{secrets.token_hex(8)}"
+    waiting = re.compile(rf" name={name} .* flags=\w*b".encode())
+
+    async def write() -> None:
+        with suppress(Refused):
+            await side.pipeline(address, [("CLIENT", "SETNAME", name), ("DEL", name)])
+        has_ended.set()
+
+    has_ended = trio.Event()
+    waits = False
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(write)
+        with suppress(Refused):
+            while not (waits or has_ended.is_set()):
+                await trio.sleep(PROBE_S)
+                waits = waiting.search(await _clients_of(source)) is not None
+        nursery.cancel_scope.cancel()
+    return waits
+
+
+async def _clients_of(source: Layout) -> bytes:
+    clients = await source.side.call(source.primaries[0].address, "CLIENT", "LIST", "TYPE", "normal")
+    return clients if isinstance(clients, bytes) else b""
 
 
 async def _not_writable(source: Layout) -> list[Finding]:

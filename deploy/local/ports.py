@@ -194,7 +194,7 @@ def _check_addresses(hosts: Iterable[str]) -> None:
         raise PortTaken(
             f"--host gives each process its own address, and this machine does not have {some(missing)}. To"
             " serve other machines from this one, omit --host and use --auth --set bind=0.0.0.0. For a"
-            " cluster on several machines, use grapevine setup"
+            " cluster on several machines, use grapevine apply"
         )
 
 

@@ -1,4 +1,4 @@
-"""The certificates of the machines. `grapevine setup` replaces only those that it has made."""
+"""The certificates of the machines. Only the generated ones are ever replaced."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which processes run where, in a cluster that `grapevine setup` describes. No I/O."""
+"""Which processes run where, in a cluster of `grapevine apply` or `grapevine setup`. No I/O."""
 
 from __future__ import annotations
 
@@ -58,6 +58,11 @@ class Member:
         return f"{self.kind}-{self.address.port}"
 
     @property
+    def own_address(self) -> Address:
+        """The one at which only this process answers."""
+        return Address(self.address.host, self.own_port or self.address.port)
+
+    @property
     def config_name(self) -> str:
         """The file that its systemd unit reads."""
         return f"{'router-' if self.kind == 'router' else ''}{self.address.port}.conf"
@@ -69,7 +74,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The options of `grapevine setup`, which its directory remembers.
+    """The hosts and ports of a cluster's file, or the options that `grapevine setup` remembers.
 
     Attributes:
         zones: by host, for the machines with nodes; empty for Compose.
@@ -89,7 +94,7 @@ class Layout:
     nodes: int = NODES_PER_MACHINE
     port: int = 7000
     router_port: int = 6379
-    tls_names: Sequence[str] = ()
+    tls_names: Sequence[str] = field(default_factory=list)
     routers: int = 1
     witnesses: Mapping[str, str] = field(default_factory=dict)
     app_hosts: Mapping[str, str] = field(default_factory=dict)
@@ -97,10 +102,7 @@ class Layout:
 
     def __post_init__(self) -> None:
         if bool(self.zones) == bool(self.subnet):
-            raise PlanError(
-                "name either the machines, as in grapevine setup 10.0.0.1 10.0.0.2 10.0.0.3, or --compose;"
-                " one directory cannot have both"
-            )
+            raise PlanError("a cluster has either machines or containers")
         if not 1 <= self.nodes <= NODES_MAX:
             raise PlanError(f"--nodes {self.nodes}: choose 1 to {NODES_MAX}")
         for option, last in (("--port", self.node_ports[-1]), ("--router-port", self.router_port)):
@@ -120,20 +122,11 @@ class Layout:
                 ) from None
 
     def _check_hosts(self) -> None:
-        if self.subnet and (self.witnesses or self.app_hosts):
-            raise PlanError("--compose describes one host: leave out --app-host and --witness")
         for host in sorted(self.zones.keys() & self.witnesses.keys()):
-            raise PlanError(
-                f"{host} cannot both have nodes and be a --witness. To change its part, first take it out"
-                " with grapevine remove and --without"
-            )
-        if not 1 <= self.app_port <= PORT_MAX:
-            raise PlanError(f"--app-port {self.app_port}: choose 1 to {PORT_MAX}")
+            raise PlanError(f"{host} cannot be in both machines and witnesses")
 
     def _check_routers(self) -> None:
         check_router_count(self.routers)
-        if self.routers > 1 and self.subnet:
-            raise PlanError(f"--routers {self.routers}: containers cannot share a port, so --compose has one")
         for port in self.own_ports:
             if (
                 port in self.node_ports
@@ -218,7 +211,7 @@ def parse_tls_names(words: Sequence[str]) -> list[str]:
             name = word.lower().removesuffix(".")
             if not _HOST_NAME.fullmatch(name.removeprefix("*.")) or ".." in name:
                 raise PlanError(
-                    f"--tls-name {word!a}: give a DNS name or an IP address, without a port"
+                    f"the TLS name {word!a}: give a DNS name or an IP address, without a port"
                 ) from None
         names.append(name)
     return list(dict.fromkeys(names))

@@ -1,14 +1,15 @@
-"""The configuration file of one member of a cluster that `grapevine setup` describes. No I/O."""
+"""The configuration file of one member of a cluster of `grapevine apply` or `grapevine setup`. No I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from client.login import MEMBER_USER
 from client.ports import BUS_OFFSET
 from client.topology import Address
 from deploy.local.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir, sharing_settings
+from deploy.local.shared_settings import is_drop_in
 from deploy.machines.layout import CONTAINERS, Member
 from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
@@ -28,18 +29,24 @@ _MANAGED: Final = {
         ("bind", "member-bind", "join", "cluster-announce-ip", "machine"),
         "it follows from the list of machines",
     ),
-    **dict.fromkeys(("port", "tls-port", "cluster-port"), "use --port and --router-port"),
+    **dict.fromkeys(
+        ("port", "tls-port", "cluster-port"), "give --port and --router-port apart from the parameters"
+    ),
     **dict.fromkeys(("cluster-announce-port", "cluster-announce-bus-port"), "each process has its own"),
     **dict.fromkeys(("cluster-announce-tls-port", "cluster-announce-hostname"), "each process has its own"),
     **dict.fromkeys(("dir", "logfile", "pidfile", "daemonize"), "the supervisor takes care of that"),
     **dict.fromkeys(("cluster-enabled", "replication-group", "replicaof"), "the machines form a cluster"),
     **dict.fromkeys(("unixsocket", "memcached-unixsocket"), "each process has its own"),
     **dict.fromkeys(("replica-announce-ip", "replica-announce-port"), "each process has its own"),
-    **dict.fromkeys(("router-own-port", "router-votes"), "use --routers"),
-    LOCAL_PORT: "use --app-host and --app-port",
-    LOCAL_CONFIG: "use --app-host and --app-config",
+    **dict.fromkeys(("router-own-port", "router-votes"), "use the key routers of grapevine apply"),
+    LOCAL_PORT: "use the keys app-hosts and app-port of grapevine apply",
+    LOCAL_CONFIG: "use the keys app-hosts and app-config of grapevine apply",
     "zone": "write a machine as HOST=ZONE",
 }
+_OF_SETUP: Final = (
+    "# Written by grapevine setup. To change parameters, edit its shared.conf and run it again."
+)
+_OF_APPLY: Final = "# Written by grapevine apply. To change parameters, edit its file and run it again."
 _OF_ROUTERS: Final = ("memcached-port", "memcached-tls-port", PROXY_PORT, SENTINEL_PORT)
 _OF_NODES: Final = ("tiering-dir", "tiering-max-bytes")
 # A node checks these against its commands, or against each other. None of them names a file of its machine.
@@ -88,10 +95,10 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
             raise PlanError(f"{name} {port}: a node or the router has that port; choose another")
     has_proxy = shared.text("router-mode") == "proxy" or proxy_port
     if any(each.local_port for each in members) and not has_proxy:
-        raise PlanError(f"--app-host needs a proxy: add --set {PROXY_PORT}=6378")
+        raise PlanError(f"app-hosts needs a proxy: set the parameter {PROXY_PORT} to 6378")
     hides_cluster = shared.text("router-mode") == "proxy" and shared.flag("router-hide-cluster")
     if any(each.has_app_config for each in members) and not hides_cluster:
-        raise PlanError("--app-config needs a cluster that was made with --drop-in")
+        raise PlanError("app-config needs a cluster that was made with drop-in = true")
     if shared.integer("router-database") and not has_proxy:
         raise PlanError(f"router-database needs router-mode proxy or {PROXY_PORT}")
     shared.lines(shared.given)  # raises ConfigError for a value that no file can hold
@@ -102,7 +109,7 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
 def _check_as_node(shared: Config) -> None:
     """Builds a node, which opens no port and no file until it runs."""
     if shared.user_lines and shared.text("aclfile"):
-        raise PlanError("users are defined in shared.conf and in aclfile: keep them in one of them")
+        raise PlanError("users are defined by `user` and by aclfile: keep them in one of them")
     lines = ["cluster-enabled yes", *shared.lines(_CHECKED_BY_NODES)]
     try:
         Node(Config.load(None, piped="\n".join(lines)))
@@ -138,7 +145,7 @@ def member_config(
         own.append(f"http-port {first + member.index}")
     left_out = {"http-port", *(_OF_ROUTERS if member.kind == "node" else _OF_NODES)}
     lines = [
-        "# Written by grapevine setup. To change parameters, edit its shared.conf and run it again.",
+        _OF_SETUP if member.host == CONTAINERS else _OF_APPLY,
         *own,
         *_SECURITY,
         *shared.lines(shared.given - left_out),
@@ -152,3 +159,13 @@ def member_config(
     if member.own_port:
         lines += map(" ".join, sharing_settings(member.own_port, is_first=member.index == 0))
     return "".join(f"{line}\n" for line in lines)
+
+
+def hints_for_clients(shared: Config, router_port: int) -> Iterator[str]:
+    """The ports that these parameters open."""
+    if is_drop_in(shared.shared()):
+        yield f"clients  use port {router_port}, as with one Redis"
+    elif proxy_port := shared.integer(PROXY_PORT):
+        yield f"clients  plain ones use port {proxy_port}, cluster clients port {router_port}"
+    if sentinel_port := shared.integer(SENTINEL_PORT):
+        yield f"sentinel port {sentinel_port}, with TLS and the name {shared.text('sentinel-master-name')}"

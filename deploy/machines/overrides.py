@@ -20,7 +20,7 @@ from node.config.cluster_parameters import why_not_shared
 from node.config.config import Config
 from node.config.redis_conf import BY_ANY_NAME
 
-ASK_S: Final = 3.0  # the workstation may have no route to the machines
+ASK_S: Final = 3.0  # the host may have no route to the containers
 
 
 def override_notes(directory: Path, members: Sequence[Member], shared: Config) -> list[str]:
@@ -28,8 +28,7 @@ def override_notes(directory: Path, members: Sequence[Member], shared: Config) -
     names = sorted(name for name in shared.given if not why_not_shared(BY_ANY_NAME[name]))
     if not names:
         return []
-    host = members[0].host
-    files = directory / host if host == CONTAINERS else directory / host / "etc"
+    files = directory / CONTAINERS
     own = "" if shared.text("masteruser") else read_password(directory, MEMBER_PASSWORD_FILE)
     login = Login(MEMBER_USER, own) if own else Login(shared.text("masteruser"), read_password(directory))
     try:

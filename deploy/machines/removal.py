@@ -8,7 +8,7 @@ Each step starts from what the cluster reports, so the same command resumes afte
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
@@ -56,16 +56,18 @@ async def remove(
     shards: int | None,
     replicas: int | None,
     dry_run: bool,
+    nodes: Collection[Address] = (),
 ) -> int:
     """Returns 0 when the machine is removed, and 1 if the user declines.
 
     Args:
         shards, replicas: the shape afterwards; None keeps the current number.
+        nodes: remove only these. `machine` is then their name in messages.
     Raises:
         Failed, ShapeError, NoAnswer: the cluster cannot do without the machine, or a step has failed.
         Interrupted: `stop` was set.
     """
-    found = await survey_when_ready(address, machine, reporter, stop, even_former=True)
+    found = await survey_when_ready(address, machine, reporter, stop, even_former=True, nodes=nodes)
     before = shape_of([each for each in found.views if each.owned or each.primary_id] or found.views, None)
     after = Shape(
         before.shards if shards is None else shards, before.replicas if replicas is None else replicas
@@ -152,7 +154,11 @@ class _Removal:
                     await call_ok(view.address, "CLUSTER", "FORGET", member_id, timeout_ms=SHAPE_TIMEOUT_MS)
             # The members would fail over too, but while the voters change: clients may then wait a lease.
             for machine in {each.place.machine for each in self.found.here}:
-                failovers = failovers_to_drain(self.found.views, machine)
+                failovers = [
+                    each
+                    for each in failovers_to_drain(self.found.views, machine)
+                    if each.primary.id in leaving and each.successor.id not in leaving
+                ]
                 await fail_over(failovers, self.reporter, self.stop, dry_run=False)
             await self._want(self.after, list(leaving))
             views = await self._wait_for_shape()
@@ -171,7 +177,9 @@ class _Removal:
                     await self._drain_router(view.address)
         finally:
             await self._end_with(self.after)
-        self.reporter.note(f"{self.machine} is removed{': you can shut it down' if leaving else ''}")
+        self.reporter.note(
+            f"{self.machine} is removed{': you can shut it down' if self.found.is_whole_machine else ''}"
+        )
         if (missing := self.after.nodes - self._nodes_left) > 0:
             self.reporter.warn(f"replicas missing: {missing}. Add a machine, and run grapevine scale")
         with suppress(Interrupted):  # the machine is gone, and `grapevine rebalance` does the rest

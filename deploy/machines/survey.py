@@ -50,7 +50,14 @@ class Survey:
 
     def remembering(self, member_id: str) -> list[NodeView]:
         """The members that stay and know this lost one. Those that have joined since do not."""
-        return [each for each in self.elsewhere if member_id in _listed([each], LOST)]
+        return [each for each in self.elsewhere if member_id in listed_members([each], LOST)]
+
+    @property
+    def is_whole_machine(self) -> bool:
+        """Whether members run here, and none stays beside them."""
+        return bool(
+            {each.place.machine for each in self.here} - {each.place.machine for each in self.elsewhere}
+        )
 
     @property
     def has_all_routers(self) -> bool:
@@ -58,7 +65,13 @@ class Survey:
 
 
 async def survey_when_ready(
-    address: Address, machine: str, reporter: Reporter, stop: trio.Event, *, even_former: bool = False
+    address: Address,
+    machine: str,
+    reporter: Reporter,
+    stop: trio.Event,
+    *,
+    even_former: bool = False,
+    nodes: Collection[Address] = (),
 ) -> Survey:
     """Waits until there is no obstacle, as after the reboot of another machine.
 
@@ -66,15 +79,16 @@ async def survey_when_ready(
         address: of any member.
         machine: its name in the cluster, its IP address, or a DNS name for that.
         even_former: also accept a machine whose members are all removed, or lost long ago.
+        nodes: take these for the machine, which is then only their name in messages.
     Raises:
         Failed: there is no such machine, or no other one, or an obstacle stays for HEALTHY_S.
         Interrupted: `stop` was set.
     """
     seen = await members_at(address)
-    names = await _names_of(machine, seen, even_former)
+    names = set() if nodes else await _names_of(machine, seen, even_former)
     deadline_s = trio.current_time() + HEALTHY_S
     loading = LoadingWatch()
-    while (found := divide(seen, names)).obstacles:
+    while (found := divide(seen, names, nodes)).obstacles:
         if loading.sees_progress(seen):
             deadline_s = trio.current_time() + HEALTHY_S
         if trio.current_time() > deadline_s:
@@ -89,21 +103,27 @@ async def survey_when_ready(
     return found
 
 
-def divide(seen: Views, names: Collection[str]) -> Survey:
-    """The survey for the machine that has any of these names or IP addresses. No I/O."""
+def divide(seen: Views, names: Collection[str], nodes: Collection[Address] = ()) -> Survey:
+    """The survey for the machine that has any of these names or IP addresses, or for `nodes`. No I/O."""
     views = [each for each in seen.values() if isinstance(each, NodeView) and not each.removed]
     machines = {*names, *(each.place.machine for each in views if each.address.host in names)}
-    here = [each for each in views if each.place.machine in machines]
-    elsewhere = [each for each in views if each.place.machine not in machines]
+    here = [each for each in views if each.place.machine in machines or each.address in nodes]
+    elsewhere = [each for each in views if each not in here]
     hosts = {*names, *(each.address.host for each in here)} - {each.address.host for each in elsewhere}
+
+    def is_here(at: Address) -> bool:
+        return at in nodes if nodes else at.host in hosts
+
     lines = dead_nodes(views)
-    dead = {line.id: line.address for line in lines if line.address.host in hosts}
-    dead |= {router: at for router, at in _listed(views, ROUTERS_DOWN).items() if at.host in hosts}
+    dead = {line.id: line.address for line in lines if is_here(line.address)}
+    dead |= {router: at for router, at in listed_members(views, ROUTERS_DOWN).items() if is_here(at)}
     listed = {*(each.id for each in views), *dead}
-    lost = {each: at for each, at in _listed(views, LOST).items() if at.host in hosts and each not in listed}
-    silent = [at for at, each in seen.items() if isinstance(each, str) and at.host in hosts]
+    lost = {
+        each: at for each, at in listed_members(views, LOST).items() if is_here(at) and each not in listed
+    }
+    silent = [at for at, each in seen.items() if isinstance(each, str) and is_here(at)]
     unheard = app_routers(seen) & {at for each in views for at in each.routers} - seen.keys()
-    silent += sorted(at for at in unheard if at.host in hosts)
+    silent += sorted(at for at in unheard if is_here(at))
 
     optional = app_routers(seen)
     servers = {at: each for at, each in seen.items() if at not in optional}
@@ -127,7 +147,7 @@ def divide(seen: Views, names: Collection[str]) -> Survey:
     return Survey(here, elsewhere, dead, lost, obstacles)
 
 
-def _listed(views: Collection[NodeView], field: str) -> dict[str, Address]:
+def listed_members(views: Collection[NodeView], field: str) -> dict[str, Address]:
     """The members that any view has in this field of INFO, by id."""
     entries = (entry.partition("@") for entry in _entries(views, field))
     return {member_id: parse_address(address) for member_id, _, address in entries}
@@ -142,11 +162,11 @@ async def _names_of(machine: str, seen: Views, even_former: bool) -> set[str]:
     views = [each for each in seen.values() if isinstance(each, NodeView)]
     if not any(each.cluster and each.ranges and not each.removed for each in views):
         raise Failed(f"{views[0].address} is no member of a cluster with slots: ask another member")
-    known = {at.host for at in (*seen, *app_routers(seen), *_listed(views, ROUTERS_DOWN).values())}
+    known = {at.host for at in (*seen, *app_routers(seen), *listed_members(views, ROUTERS_DOWN).values())}
     known |= {each.place.machine for each in views}
     former: set[str] = set()
     if even_former:
-        former.update(at.host for at in _listed(views, LOST).values())
+        former.update(at.host for at in listed_members(views, LOST).values())
         former.update(map(unquote, _entries(views, "grapevine_removed_from")))
     names = {machine} & known
     if not names:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 import trio
@@ -54,6 +54,7 @@ async def restart_remote(
     *,
     force: bool,
     dry_run: bool,
+    only: Collection[Address] | None = None,
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
@@ -61,6 +62,7 @@ async def restart_remote(
         address: of any member.
         words: a command that restarts the process at {host} and {port}; empty for SHUTDOWN.
         force: also restart a node whose data would be lost.
+        only: the members to restart, if not all.
     """
     first, seen = await discover(address)
     if isinstance(first, str):
@@ -74,6 +76,8 @@ async def restart_remote(
     views = await wait_healthy(servers)
     waiting = {*views, *of_apps}
     process_count = len(waiting)
+    if only is not None:
+        waiting &= set(only)
     restarted: list[NodeView] = []
     while waiting:
         if stop.is_set():

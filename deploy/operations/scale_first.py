@@ -83,7 +83,7 @@ async def wait_for_nodes(
             if silent and len(nodes) < shape.nodes:
                 raise Failed(
                     f"{lack}: run it where it reaches each node. For containers, that is in the router's:"
-                    " docker compose exec (docs/operate/several-machines.md)"
+                    " docker compose exec (docs/operate/containers.md)"
                 )
             if len(nodes) >= shape.nodes:
                 raise Failed(

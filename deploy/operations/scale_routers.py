@@ -1,6 +1,6 @@
 """`grapevine scale --routers N`: changes the number of routers behind a machine's ports.
 
-The launcher starts and stops them, or on several machines `provision` does. This waits for them, and makes
+The launcher or `grapevine apply` starts and stops them. This waits for them, and makes
 the members forget those that have gone. The same command resumes after an interruption.
 """
 
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.call import Refused, call_ok
-from client.errors import Failed
+from client.errors import Failed, NotYet
 from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView, observe, observe_all
 from client.text import many
@@ -142,13 +142,13 @@ async def settle_routers(address: Address, count: int, reporter: Reporter, *, dr
     for host, found in running.items():
         if found != count:
             raise Failed(
-                f"{host} runs {many(found, 'router')}, and this command starts and stops none there: use"
-                f" grapevine setup --routers {count} and provision each machine, or --dir for a local cluster"
+                f"{host} runs {many(found, 'router')}, and this command starts and stops none there: set"
+                f" routers = {count} for grapevine apply, or use --dir for a local cluster"
             )
     if silent := [
         at for at in node.routers if at.host in running and all(at != each.address for each in views)
     ]:
-        raise Failed(f"the members have yet to notice that {silent[0]} has stopped: try again in a moment")
+        raise NotYet(f"the members have yet to notice that {silent[0]} has stopped: try again in a moment")
     former = [at for at in _dead_routers(node).values() if at.host in running]
     if not dry_run:
         await _forget_dead(node, former.__contains__)

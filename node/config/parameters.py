@@ -514,7 +514,7 @@ CLUSTER_PARAMETERS = (
     Parameter(
         "spread-databases-limit", Integer(1, 1024), 1, runtime=False, grapevine_only=True, compared=True,
         doc="Only the databases below this number can be spread. Use the same value on all nodes."
-        " `grapevine up`, `setup` and the chart give new clusters 16.",
+        " `grapevine up`, `apply`, `setup` and the chart give new clusters 16.",
     ),
     Parameter(
         "cluster-databases", Integer(1, 1024), 1, runtime=False, compared=True,

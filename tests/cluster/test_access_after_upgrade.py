@@ -13,6 +13,8 @@ import yaml
 
 from client.login import MEMBER_USER
 from client.ports import LOCAL_HOST, free_ports
+from deploy.apply.cluster_file import read_cluster_file
+from deploy.apply.host_files import write_hosts
 from deploy.local.access.bus_key import bus_key_file
 from tests.cluster.local import bus_key_of
 from tests.cluster.two_versions import NEW, OLD, DropIn, Members, needs_release, output_of
@@ -388,7 +390,7 @@ def test_the_files_of_setup_serve_both_versions(stack, tmp_path):
         members.start(address, version.argv(kind, "--config", conf, "--dir", home))
 
     def configuration():
-        return {file: file.read_bytes() for file in files.glob("*/etc/*")}
+        return {file: re.sub(rb"\A#.*", b"", file.read_bytes()) for file in files.glob("*/etc/*")}
 
     for address in members.all:
         start(OLD, address)
@@ -399,7 +401,10 @@ def test_the_files_of_setup_serve_both_versions(stack, tmp_path):
     OLD.run("scale", "--shards", 1, "--replicas", 2, "--yes", "-u", url, "--cacert", authority)
 
     before = configuration()
-    NEW.run("setup", "--dir", files)
+    NEW.run("apply", f"{files}.toml")
+    described = read_cluster_file(files.with_suffix(".toml"))
+    assert (described.shape.shards, described.shape.replicas) == (1, 2)
+    write_hosts(described, files)
     assert configuration() == before
     replace_one_by_one(members, start, members.all)
 

@@ -28,6 +28,7 @@ from tests.cluster.listeners import listeners, served_elsewhere, served_to_anoth
 from tests.cluster.local import HERE, grapevine
 from tests.cluster.namespaces import machines
 from tests.manage.local import wait_status
+from tests.support.cluster_files import write_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")]
@@ -66,9 +67,8 @@ def commands(*lines):
     return lambda site: [site.run(each) for each in lines]
 
 
-def by_setup(site):
-    made = grapevine("setup", host(OURS), "--nodes", "1", "--dir", str(site.directory / "made"), "--yes")
-    assert made.returncode == 0, made.stderr
+def by_apply(site):
+    write_cluster(site.directory / "made", machines=[host(OURS)])
     files = site.directory / "made" / host(OURS) / "etc"
     for file in sorted(files.glob("*.conf")):
         file.write_text(file.read_text().replace(str(INSTALLED), str(files)))
@@ -184,7 +184,7 @@ WAYS = {
     "a trusting member with a password": Way(
         commands(f"node --cluster --port 7000 {TRUSTING} --set requirepass=secret"), "7000 17000"
     ),
-    "setup": Way(by_setup, "6378 6379 7000 16379 17000"),
+    "apply": Way(by_apply, "6378 6379 7000 16379 17000"),
     "the image": Way(by_image("grapevine", "node", "--bind", "0.0.0.0"), "6379", "6379 redis", 6379),
     "the image, as Redis's": Way(by_image("--save", ""), "6379", "6379 redis", 6379),
     "the image, a drop-in": Way(

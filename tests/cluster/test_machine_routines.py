@@ -1,6 +1,6 @@
 """Drains, replaces and removes machines under the application, with passwords, TLS and a log.
 
-A machine is a loopback address that runs the files of `grapevine setup`.
+A machine is a loopback address that runs the files of `grapevine apply`.
 """
 
 import json
@@ -20,6 +20,7 @@ from chaos.lifecycle.application.terms import Harm, Server
 from client.ports import free_ports
 from tests.cluster.local import HERE, grapevine
 from tests.cluster.units import listens, supervised
+from tests.support.cluster_files import write_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
@@ -38,15 +39,16 @@ class Site:
         self.router, self.proxy, self.port, _ = free_ports(4)
         self.records = []
 
-    def setup(self, *words):
-        ports = f"--port {self.port} --router-port {self.router} --set router-proxy-port={self.proxy}"
-        done = grapevine("setup", "--dir", str(self._files), "--tls-name", NAME, *ports.split(), *words)
-        assert done.returncode == 0, done.stderr
+    def setup(self, *hosts, nodes=2, **parameters):
+        parameters = {name.replace("_", "-"): value for name, value in parameters.items()}
+        write_cluster(
+            self._files, machines=hosts, nodes=nodes, port=self.port, router_port=self.router,
+            tls_names=[NAME], parameters={"router-proxy-port": self.proxy, **parameters},
+        )  # fmt: skip
         self.ca, self.password = (
             str(self._files / "tls/ca.crt"),
             (self._files / "password").read_text().strip(),
         )
-        return done.stdout
 
     def start(self, *hosts):
         ports = []
@@ -125,10 +127,9 @@ def site(tmp_path, monkeypatch):
 
 
 def test_a_running_machine_is_drained_replaced_and_removed(site):
-    site.setup(A, B, C, D, "--set", "appendonly=yes")
+    site.setup(A, B, C, D, appendonly=True)
     site.form("--shards 3 --replicas 1")
     site.run("config set maxmemory=1gb")
-    assert "setting of maxmemory overrides" in site.setup("--set", "maxmemory=2gb")
     assert "shrink the cluster with --shards 2" in site.run(f"remove {A}", status=1)
 
     with site.application(Harm.NONE, first=A):
@@ -160,7 +161,7 @@ def test_a_running_machine_is_drained_replaced_and_removed(site):
 
 
 def test_a_lost_machine_is_replaced_and_another_is_removed(site):
-    site.setup(A, B, C, D, "--set", "appendonly=yes", "--set", "write-durability=quorum")
+    site.setup(A, B, C, D, appendonly=True, write_durability="quorum")
     site.form("--shards 3 --replicas 1")
     assert f"warning: while {A} is off" in site.run(f"drain {A} --dry-run")
     with site.application(Harm.FAILURE, first=A):
@@ -177,10 +178,10 @@ def test_a_lost_machine_is_replaced_and_another_is_removed(site):
     assert "has no member on" in site.run("remove 127.0.0.9", status=1)
 
 
-@pytest.mark.parametrize("persistence", ["appendonly=yes", "appendonly=no"])
-def test_a_lost_machine_that_was_removed_boots_and_stays_outside(site, persistence):
+@pytest.mark.parametrize("has_log", [True, False])
+def test_a_lost_machine_that_was_removed_boots_and_stays_outside(site, has_log):
     """It had a primary, a replica and a router, and all its members name the others as seeds."""
-    site.setup(A, B, C, "--set", persistence)
+    site.setup(A, B, C, appendonly=has_log)
     site.form("--shards 3 --replicas 1")
     site.lose(A)
     words = [sys.executable, "-m", "deploy.cli", "remove", A, "--shards", "2", *site.access(B)]
@@ -204,7 +205,7 @@ def test_a_lost_machine_that_was_removed_boots_and_stays_outside(site, persisten
 
 
 def test_a_machine_with_the_only_copy_gives_its_slots_away(site):
-    site.setup(A, B, C, D, "--nodes", "1")
+    site.setup(A, B, C, D, nodes=1)
     site.form("--shards 3 --replicas 0")
     with site.client(B, site.port) as member:
         member.execute_command("CLUSTER", "SHAPE", "NONE")
@@ -218,7 +219,7 @@ def test_a_machine_with_the_only_copy_gives_its_slots_away(site):
 
 def test_a_removal_that_was_cut_short_can_be_taken_back(site):
     # No replica may take over, so the removal waits until the signal comes.
-    site.setup(A, B, C, "--nodes", "1", "--set", "replica-priority=0")
+    site.setup(A, B, C, nodes=1, replica_priority=0)
     site.form("--shards 1 --replicas 2")
     (leaving,) = site.hosts("primary")
     words = [sys.executable, "-m", "deploy.cli", "remove", leaving, "--replicas", "1", *site.access(B)]

@@ -1,4 +1,4 @@
-"""The light case of `make machines`: the files of `grapevine setup`, at three loopback addresses."""
+"""The light case of `make machines`: the files of `grapevine apply`, at three loopback addresses."""
 
 import json
 from contextlib import ExitStack
@@ -9,11 +9,11 @@ from redis.cluster import RedisCluster
 
 from chaos import hosts
 from client.ports import free_ports
-from deploy.cli import main
 from deploy.local.plan import OWN_PORTS_OFFSET
 from tests.cluster import namespaces
 from tests.cluster.local import grapevine
 from tests.cluster.units import listens, supervised
+from tests.support.cluster_files import write_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -25,13 +25,12 @@ HOSTS = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
 def test_a_cluster_is_set_up_formed_and_restarted(tmp_path):
     port, router = free_ports(2)
     place = tmp_path / "cluster"
-    setup = ["setup", *HOSTS, "--dir", str(place), "--nodes", "1", "--port", str(port)]
-    assert main([*setup, "--router-port", str(router)]) == 0
+    write_cluster(place, machines=HOSTS, port=port, router_port=router)
     configs = list(place.glob("*/etc/*.conf"))
     for file in configs:
         file.write_text(file.read_text().replace("/etc/grapevine", str(file.parent)))
     ca, password = str(place / "tls/ca.crt"), place / "password"
-    access = ("-u", f"rediss://{HOSTS[0]}:{router}", "--cacert", ca, "--password-file", str(password))
+    access = ("--file", f"{place}.toml")
 
     def client():
         return RedisCluster(HOSTS[1], port, ssl=True, ssl_ca_certs=ca, password=password.read_text().strip())
@@ -66,8 +65,7 @@ def test_a_cluster_is_set_up_formed_and_restarted(tmp_path):
 def test_the_routers_of_a_machine_are_restarted_and_reduced(tmp_path):
     port, router = free_ports(OWN_PORTS_OFFSET + 4)[:2]
     host, place = HOSTS[0], tmp_path / "cluster"
-    setup = ["setup", host, "--dir", str(place), "--nodes", "1", "--port", str(port), "--routers", "3"]
-    assert main([*setup, "--router-port", str(router), "--drop-in"]) == 0
+    write_cluster(place, machines=[host], port=port, router_port=router, routers=3, drop_in=True)
     for file in place.glob("*/etc/*.conf"):
         file.write_text(file.read_text().replace("/etc/grapevine", str(file.parent)))
     ca, password = str(place / "tls/ca.crt"), place / "password"

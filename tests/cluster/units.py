@@ -1,4 +1,4 @@
-"""Processes that run the files of `grapevine setup` without systemd."""
+"""Processes that run the files of `grapevine apply` without systemd."""
 
 import socket
 import sys

@@ -8,8 +8,9 @@ import pytest
 
 from client import login, tls
 from client.topology import Address
-from deploy.access_options import Url, add_access, enter, url
+from deploy.access_options import add_access, enter, url
 from deploy.cli import main
+from deploy.urls import Url
 
 
 def test_a_url_gives_address_credentials_and_tls() -> None:

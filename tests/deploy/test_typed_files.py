@@ -155,5 +155,5 @@ def test_a_stand_alone_node_refuses_join():
 
 def test_an_address_that_this_machine_lacks_is_not_called_a_taken_port(tmp_path):
     plan = ClusterPlan(1, 0, 7000, 0, tmp_path, host="198.51.100.1")  # only bound, never connected to
-    with pytest.raises(PortTaken, match=r"does not have 198\.51\.100\.2\. .*grapevine setup"):
+    with pytest.raises(PortTaken, match=r"does not have 198\.51\.100\.2\. .*grapevine apply"):
         trio.run(check_ports, plan)

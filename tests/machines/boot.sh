@@ -2,7 +2,7 @@
 # Process 1 of a test machine, in new mount, pid, cgroup, IPC and UTS namespaces: makes its root, and becomes systemd.
 # The root is an overlay of the host's, so all changes go to DISK. systemd sees only the units of the test, and
 # cannot write to /proc/sys or /sys.
-#   PYTHON_HOME=DIR boot.sh DISK [STAND-IN]
+#   PYTHON_HOME=DIR SSH_FILES=DIR boot.sh DISK [STAND-IN]
 set -eu
 disk=$1
 root=$disk/root
@@ -13,10 +13,11 @@ mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
 [ $# = 2 ] || mount -t cgroup2 cgroup2 sys/fs/cgroup
-for each in run tmp dev; do mount -t tmpfs -o mode=755 tmpfs $each; done
+for each in run tmp dev root; do mount -t tmpfs -o mode=755 tmpfs $each; done
 chmod 1777 tmp
 for each in null zero full random urandom tty; do cp -a /dev/$each dev/; done
-mkdir dev/shm dev/pts run/old
+mkdir dev/shm dev/pts run/old run/sshd
+cp -r "$SSH_FILES" run/ssh
 mount -t devpts -o newinstance devpts dev/pts
 ln -s pts/ptmx dev/ptmx
 # The tests' Python, in a place that the units can see.
@@ -43,6 +44,7 @@ if [ $# = 2 ]; then
 fi
 pivot_root . run/old
 umount -l /run/old
+env -i /usr/sbin/sshd -f /run/ssh/sshd_config
 [ $# = 1 ] || exec env -i /usr/bin/init
 exec env -i container=test SYSTEMD_UNIT_PATH=/etc/systemd/system:/test-units \
     /usr/lib/systemd/systemd --system --unit=multi-user.target --log-target=journal

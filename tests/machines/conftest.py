@@ -12,7 +12,7 @@ from chaos.hosts import HUB, ip, name
 from deploy.packaging.wheel import build_wheel
 from tests.cluster.local import kill_leftovers
 from tests.cluster.namespaces import machines
-from tests.machines.machine import ROOT, SCP, SSH, Machine, Workstation, save_journal
+from tests.machines.machine import ROOT, Machine, Workstation, save_journal, ssh_program
 
 NOT_PACKED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
 
@@ -42,7 +42,7 @@ def site(tmp_path, wheels):
     with machines(5), ExitStack() as stack:
         ip("-n", name(HUB), "addr", "add", "10.0.0.254/24", "dev", "br0")
         hosts = {number: Machine(number, tmp_path, wheels) for number in range(1, 6)}
-        station = Workstation(tmp_path, {"ssh": SSH, "scp": SCP})
+        station = Workstation(tmp_path, {"ssh": ssh_program(tmp_path)})
         for each in hosts.values():
             stack.callback(each.destroy)
             each.boot()

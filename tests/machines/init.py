@@ -25,11 +25,16 @@ def settings_of(unit):
     return dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
 
 
+def variables_in(file):
+    return re.findall(r"^(\w+)=(.*)$", file.read_text(), re.MULTILINE) if file.exists() else []
+
+
 def start(unit):
     settings, environment = settings_of(unit), {"PATH": "/usr/bin"}
     assert settings["Restart"] == "always"
     if file := settings.get("EnvironmentFile"):
-        environment |= re.findall(r"^(\w+)=(.*)$", Path(file.lstrip("-")).read_text(), re.MULTILINE)
+        environment |= variables_in(Path(file.lstrip("-")))
+    environment |= variables_in(Path(f"/etc/{settings['StateDirectory']}.digest"))  # as provision.sh adds it
     Path("/var/lib", settings["StateDirectory"]).mkdir(parents=True, exist_ok=True)
     with (RUN / f"{unit}.log").open("a") as log:
         child = subprocess.Popen(
@@ -63,6 +68,9 @@ def systemctl(verb, *words):
         if verb == "enable":
             ENABLED.mkdir(exist_ok=True)
             (ENABLED / unit).touch()
+            continue
+        if verb == "show" and not (RUN / f"{unit}.pid").exists():
+            print(0)
             continue
         pid = int((RUN / f"{unit}.pid").read_text())
         if verb == "show":

@@ -9,6 +9,8 @@ import signal
 import subprocess
 import sys
 import time
+import tomllib
+import zipfile
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -16,27 +18,23 @@ import pytest
 
 from chaos.hosts import HUB, inside, ip, name
 from chaos.launching import AttachedProcess
+from tests.support.cluster_files import as_toml
 from tests.support.waiting import wait_until
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 PYTHON_FOLDER = "/usr/local/python/bin"  # on a machine; see boot.sh
-# As after a login: nothing of the tests' environment. pip finds the dependencies in /wheels.
-LOGIN = f"env -i HOME=/root PATH=/usr/sbin:/usr/bin:{PYTHON_FOLDER} PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels"
-SSH = f"""#!/bin/sh
-pid=$(cat "$MACHINES/${{1#root@}}.pid") || exit 255
-shift
-exec nsenter --all --target "$pid" {LOGIN} sh -c "cd; $*"
+REDIS_UNIT = Path("/lib/systemd/system/redis-server.service")
+# The unit lets Redis load libraries only from /usr/lib, and a newer GCC brings its own libatomic.
+COPY_REDIS_UNIT = f"sed /ExecPaths=/d {REDIS_UNIT} >/etc/systemd/system/{REDIS_UNIT.name}"
+# pip finds the dependencies in /wheels.
+SSHD_CONFIG = f"""
+HostKey /run/ssh/host
+AuthorizedKeysFile /run/ssh/user.pub
+StrictModes no
+PasswordAuthentication no
+SetEnv PATH=/usr/sbin:/usr/bin:{PYTHON_FOLDER} PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels
 """
-SCP = """#!/bin/sh
-[ "$1" = -rq ] || exit 2
-case $3 in
-    *]:) target=$(echo "${3%:}" | tr -d '[]') ;;
-    *) target=${3%%:*} ;; # as in scp, the first colon ends the host
-esac
-tar -C "$(dirname "$2")" -c "$(basename "$2")" | ssh "$target" tar -x --no-same-owner
-"""
-
 
 # INIT=stand-in replaces systemd by init.py, and so makes no cgroup. Its machines share /opt.
 STAND_IN = os.environ.get("INIT") == "stand-in"
@@ -48,6 +46,23 @@ def cgroup_root():
         if kind == "cgroup2" and os.access(place, os.W_OK):
             return Path(place, Path("/proc/self/cgroup").read_text().rpartition("0::/")[2].strip())
     pytest.skip("systemd needs a writable cgroup2 hierarchy; INIT=stand-in does not")
+
+
+def ssh_program(place):
+    """Makes the keys of all machines and of their user. Returns an `ssh` that is configured for them."""
+    if not Path("/usr/sbin/sshd").exists():
+        pytest.skip("the machines need openssh-server")
+    files = place / "ssh"
+    files.mkdir()
+    for key in ("host", "user"):
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", files / key], check=True)
+    (files / "sshd_config").write_text(SSHD_CONFIG)
+    (files / "known_hosts").write_text(f"* {(files / 'host.pub').read_text()}")
+    (files / "config").write_text(
+        f"IdentityFile {files}/user\nIdentitiesOnly yes\nUserKnownHostsFile {files}/known_hosts\n"
+        "UpdateHostKeys no\nKexAlgorithms curve25519-sha256\n"
+    )
+    return f'#!/bin/sh\nexec {shutil.which("ssh")} -F {files}/config "$@"\n'
 
 
 class Machine:
@@ -78,6 +93,7 @@ class Machine:
         words = [
             "env",
             f"PYTHON_HOME={sys.base_prefix}",
+            f"SSH_FILES={self._place / 'ssh'}",
             *unshare.split(),
             "sh",
             HERE / "boot.sh",
@@ -142,7 +158,7 @@ class Workstation:
             (self.home / "bin" / program).write_text(text)
             (self.home / "bin" / program).chmod(0o755)
         path = f"{self.home}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
-        self._environment = {"PATH": path, "MACHINES": str(place), "HOME": str(self.home)}
+        self._environment = {"PATH": path, "HOME": str(self.home)}
         self._environment["AWS_EC2_METADATA_DISABLED"] = "true"
         self._exports = ""
 
@@ -187,6 +203,45 @@ class Workstation:
                 print(f"[{process.wait(120)}] {output.read_text()}", flush=True)
         assert process.returncode in (0, 130, -signal.SIGINT)
 
+    def describe(self, lines="", **keys):
+        """Changes cluster.toml as an editor would. `lines` is TOML, and None deletes a key."""
+        file = self.home / "cluster.toml"
+        found = tomllib.loads(file.read_text()) if file.exists() else {}
+        added = tomllib.loads(lines) | {name.replace("_", "-"): value for name, value in keys.items()}
+        for key, value in added.items():
+            found[key] = found.get(key, {}) | value if isinstance(value, dict) else value
+        file.write_text(as_toml(found))
+
+    def rebuild_wheel(self):
+        """Another digest makes it an upgrade."""
+        (wheel,) = (self.home / "dist").iterdir()
+        with zipfile.ZipFile(wheel, "a") as archive:
+            archive.comment += b"newer"
+
+    def apply_with_kills(self, command, delay_s):
+        """Kills the command once in each step and after each restart, and repeats it. Returns the kills.
+
+        Args:
+            delay_s: returns the time from such a line of the output to the kill.
+        """
+        killed = set()
+        while True:
+            with self._start(command, stdout=-1, stderr=subprocess.STDOUT) as process:
+                text = ""
+                for line in process.stdout:
+                    text += line
+                    found = re.match(r"step \d+ of \d+: ([^:\n]*)|(\S+) restarted", line)
+                    if found and (mark := found[1] or found[2]) not in killed:
+                        killed.add(mark)
+                        time.sleep(delay_s())
+                        process.kill()
+                        break
+                text += process.stdout.read()
+            print(f"\n$ {command}\n{text}[{process.returncode}]", flush=True)
+            if process.returncode != -signal.SIGKILL:
+                assert process.returncode == 0, text
+                return len(killed)
+
     def _client(self, action, keys, routers):
         words = [sys.executable, HERE / "writer.py", action, keys, self.ca_file, *(routers or ["127.0.0.1"])]
         return shlex.join(map(str, words))
@@ -196,10 +251,10 @@ class Workstation:
         self.run(self._client(action, keys, routers), quiet=True)
 
     @contextmanager
-    def application(self, url):
-        """Runs application.py. Yields a function that waits until all its roles work, and reports."""
+    def application(self, url, program="application.py"):
+        """Runs that program. Yields a function that waits until all its roles work, and reports."""
         with self._start(
-            shlex.join([sys.executable, str(HERE / "application.py"), url]), stdin=-1, stdout=-1
+            shlex.join([sys.executable, str(HERE / program), url]), stdin=-1, stdout=-1
         ) as process:
 
             def ask():

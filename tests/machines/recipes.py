@@ -7,7 +7,7 @@ from pathlib import Path
 PAGES = Path(__file__).parents[2] / "docs/operate"
 _HEADING_OR_BLOCK = re.compile(r"^#+ ([^\n]*)$|^( *)```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 _COMMAND = re.compile(
-    r"^(\$ )?(grapevine|redis-cli|aws|docker|kubectl|helm|make|cp|CLUSTER)\b|\| kubectl", re.MULTILINE
+    r"^(\$ )?(grapevine|runuser|redis-cli|aws|docker|kubectl|helm|make|cp|CLUSTER)\b|\| kubectl", re.MULTILINE
 )
 
 
@@ -35,6 +35,17 @@ def listing(page, language):
     """The page's only block in this language."""
     found = _HEADING_OR_BLOCK.findall((PAGES / f"{page}.md").read_text())
     (text,) = (text for _, _, each, text in found if each == language)
+    return text
+
+
+def cluster_file(page, heading):
+    """The TOML below this heading."""
+    texts, below = [], ""
+    for title, _, language, text in _HEADING_OR_BLOCK.findall((PAGES / f"{page}.md").read_text()):
+        below = title or below
+        if (below, language) == (heading, "toml"):
+            texts.append(text)
+    (text,) = texts
     return text
 
 

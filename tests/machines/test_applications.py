@@ -11,7 +11,7 @@ from chaos.hosts import HUB
 from deploy.local.access.certificates import make_certificates
 from tests.cluster.local import kill_leftovers
 from tests.machines.machine import STAND_IN
-from tests.machines.recipes import PAGES, blocks, listing
+from tests.machines.recipes import PAGES, blocks, cluster_file, listing
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.machines
@@ -19,14 +19,20 @@ pytestmark = pytest.mark.machines
 PASSWORD = "OLD-PASSWORD"
 LOCAL_URL = f"redis://:{PASSWORD}@127.0.0.1:6379"
 CA = "--cacert cluster/tls/ca.crt"
-ACCESS = f"-u rediss://10.0.0.3:6379 {CA}"
+APPLY = "grapevine apply --yes"
 # Twice the targets, because all hosts share the test machine's processors.
 LOSS_S = 16
 MOVE_S = 4
+WITHOUT_UNIT = {"runuser -u redis -- ": "", "/var/lib/grapevine-drop-in": ".cluster"}
 
 
 def longest_pause_s(report):
     return max(report["pauses_s"].values())
+
+
+def describe(station, page, heading):
+    (station.home / "password").write_text(PASSWORD)
+    station.describe(cluster_file(page, heading))
 
 
 def cli_on(station, number, words):
@@ -35,7 +41,7 @@ def cli_on(station, number, words):
 
 
 def primary_of(station, hosts):
-    members = json.loads(station.run(f"grapevine status --json {ACCESS}", quiet=True))["members"]
+    members = json.loads(station.run("grapevine status --json", quiet=True))["members"]
     (address,) = (each["address"] for each in members if each["role"] == "primary")
     return next(each for each in hosts.values() if address.startswith(f"{each.address}:"))
 
@@ -44,15 +50,16 @@ def test_applications_outlive_the_machine_of_the_primary(site):
     if shutil.which("haproxy") is None:
         pytest.skip("haproxy is not on PATH")
     station, hosts = site
-    station.run(*blocks("several-machines", "A router beside each application"))
-    station.run(*blocks("several-machines", "One address for plain clients"))
+    describe(station, "several-machines", "A router beside each application")
+    station.describe(listing("one-address", "toml"))
+    station.run(f"{APPLY}\nexport REDISCLI_AUTH={PASSWORD}\n")
     for language in ("hosts", "python", "haproxy"):
-        (station.home / f"page.{language}").write_text(listing("several-machines", language))
+        (station.home / f"page.{language}").write_text(listing("one-address", language))
 
     assert "grapevine_is_voter:0" in cli_on(station, 4, "info cluster local")
     assert "NOAUTH" in station.run("ssh root@10.0.0.4 redis-cli get a")
     assert "PONG" not in station.run("redis-cli -h 10.0.0.4 ping", check=False)
-    wait_until(lambda: "machine? yes" in station.run(f"grapevine status {ACCESS}", check=False), within_s=60)
+    wait_until(lambda: "machine? yes" in station.run("grapevine status", check=False), within_s=60)
 
     with ExitStack() as stack:
         station.namespace = 4
@@ -70,25 +77,28 @@ def test_applications_outlive_the_machine_of_the_primary(site):
 
 def test_application_hosts_that_are_off_block_nothing(site):
     station, hosts = site
-    sentinel = {"--nodes 1": "--nodes 1 --set sentinel-port=26379"}
-    station.run(*blocks("several-machines", "A router beside each application", sentinel))
-    add, remove = blocks("several-machines", "Add or remove an application's host")
-    station.run(add)
+    describe(station, "several-machines", "A router beside each application")
+    station.describe(parameters={"sentinel-port": 26379})
+    station.run(APPLY)
+    station.describe(app_hosts=["10.0.0.4", "10.0.0.5"])
+    station.run(APPLY)
     assert cli_on(station, 5, "set a 1") == "OK\n"
     question = "sentinel get-master-addr-by-name mymaster"
     assert "10.0.0." in station.run(f"redis-cli -h 10.0.0.3 -p 26379 --tls {CA} {question}")
+    station.run(f"export REDISCLI_AUTH={PASSWORD}\n")
 
     # The commands do not wait for gossip to declare the host dead.
     hosts[5].power_off()
-    restarted = station.run(f"grapevine restart {ACCESS}")
-    assert "skipped 10.0.0.5:6379" in restarted
+    station.describe(parameters={"hz": 7})
+    restarted = station.run(APPLY)
+    assert "10.0.0.5 is off, so it is skipped" in restarted
     assert "10.0.0.4:6379 restarted" in restarted
     assert "6 of 7 processes have restarted" in restarted
     hosts[4].power_off()
     station.succeeds(
         f"redis-cli -h 10.0.0.3 --tls {CA} acl setuser late on '>secret' '~*' +@all &\n"
-        f"grapevine config set maxmemory 99mb {ACCESS} & setting=$!\n"
-        f"grapevine scale --shards 1 --replicas 1 {ACCESS}; wait $setting; wait"
+        "grapevine config set maxmemory 99mb & setting=$!\n"
+        "grapevine scale --shards 1 --replicas 1; wait $setting; wait"
     )
 
     lost = primary_of(station, hosts)
@@ -100,9 +110,9 @@ def test_application_hosts_that_are_off_block_nothing(site):
     wait_until(lambda: cli_on(station, 4, "--user late --pass secret get a").endswith("2\n"), within_s=60)
     assert str(99 << 20) in cli_on(station, 4, "grapevine config used maxmemory")
 
-    station.run(remove)
-    station.run(remove.replace("10.0.0.5", "10.0.0.4"))
-    assert not re.search(r"10\.0\.0\.[45]", station.run(f"grapevine status {ACCESS}"))
+    station.describe(app_hosts=None)
+    station.run(APPLY)
+    assert not re.search(r"10\.0\.0\.[45]", station.run("grapevine status"))
 
 
 @pytest.mark.parametrize("has_password", [True, False])
@@ -135,32 +145,36 @@ def test_from_one_machine_to_three_and_back(site, request, has_password):
         assert report["pauses_s"]["producer"] < MOVE_S
         assert cli_on(station, 4, f"--no-auth-warning --user {user} --pass secret -n 3 dbsize") == "30000\n"
 
-    prepare = blocks("three-machines", "Prepare")
-    if not has_password:
-        before, after = blocks("three-machines", "Without a password")
-        prepare = [before, *prepare, after]
+    describe(station, "three-machines", "Copy")
+    (prepare,) = blocks("three-machines", "Prepare", WITHOUT_UNIT)
+    if has_password:
+        station.run(f"export GRAPEVINE_SOURCE_AUTH={PASSWORD}\n")
+    else:
+        station.describe(password_file=None)
+        prepare = f"{prepare.strip()} --set 'client-allow=10.0.0.1 10.0.0.2 10.0.0.3' --set protected-mode=no"
 
     with station.application(LOCAL_URL if has_password else "redis://127.0.0.1:6379") as ask:
-        for block in prepare:
-            station.run(block)
-            ask()
+        station.run(prepare)
+        ask()
+        copied = station.run(*blocks("three-machines", "Copy"))
+        station.run(re.search(r"grapevine config set[^\[\n]*maxmemory[^\[\n]*", copied)[0])
+        assert "configuration are not copied (jobs)" in copied
+        station.succeeds("redis-cli namespace set jobs PREFIX jobs: EVICT no")
+
+        (forth,) = blocks("three-machines", "Switch")
+        if not has_password:
+            assert "would be locked out" in station.run(forth, check=False)
+            station.run(
+                *blocks("three-machines", "Without a password", {"config set": "config set -f cluster.toml"})
+            )
         for place in ("4 -p 6379", "4 -p 7000", "1 -p 6380 --tls --insecure", "1 -p 7000 --tls --insecure"):
             assert "PONG" in station.run(f"redis-cli -h 10.0.0.{place} ping")
             assert "PONG" not in station.run(
                 f"ssh root@10.0.0.5 redis-cli -h 10.0.0.{place} ping", check=False
             )
 
-        access = f"-u rediss://10.0.0.1:6380 {CA}"
-        copied = station.run(*blocks("three-machines", "Copy"))
-        station.run(re.search(r"grapevine config set[^\[\n]*", copied)[0] + f" {access}")
-        assert "configuration are not copied (jobs)" in copied
-        station.succeeds("redis-cli namespace set jobs PREFIX jobs: EVICT no")
-
-        add_router, forth = blocks("three-machines", "Switch")
-        station.run(add_router)
-        assert "another server has 127.0.0.1:6379" in station.run(f"grapevine status {access}")
         switch(forth, "shop")
-        assert {"jobs", "made"} < set(station.run(f"grapevine namespace list {access}").split())
+        assert {"jobs", "made"} < set(station.run("grapevine namespace list -f cluster.toml").split())
         assert {str(200 << 20), "xE"} < set(
             cli_on(station, 4, "config get maxmemory notify-keyspace-events").split()
         )
@@ -168,8 +182,14 @@ def test_from_one_machine_to_three_and_back(site, request, has_password):
 
         copy_back, back, old_port = blocks("three-machines", "Go back")
         station.run(copy_back)
+        if has_password:
+            station.succeeds("redis-cli acl setuser default '>NEW'")
+            assert "would be locked out" in station.run(back, check=False)
+            station.succeeds("redis-cli -p 6390 acl setuser default '>NEW'; redis-cli -p 6390 config rewrite")
         switch(back, "late")
         station.run(old_port)
+        if has_password:
+            assert station.run("REDISCLI_AUTH=NEW redis-cli ping") == "PONG\n"
         assert ask()["lost"] == 0
         assert "refused" in station.run("redis-cli -h 10.0.0.4 ping", check=False)
 
@@ -193,13 +213,13 @@ def test_up_and_status_warn_about_a_remote_node(station):
         assert warning in station.run(f"grapevine down; {up}")
 
 
-def with_socket_and_tls(heading):
-    """The blocks of a section, with the changes that the page's table asks for."""
-    found = blocks("three-machines", heading)
+def way_back_with_socket_and_tls():
+    """Its blocks, with the changes that the page's table asks for."""
+    found = blocks("three-machines", "Go back")
     page = (PAGES / "three-machines.md").read_text()
     for old, new in re.findall(r"^\| (?:either|a socket|TLS) \| `(.*)` \| `(.*)` \|$", page, re.MULTILINE):
         found = [each.replace(old, new) for each in found]
-    return [each.replace("cacert ca.crt", "cacert ca.crt --cert node.crt --key node.key") for each in found]
+    return found
 
 
 def test_an_application_keeps_its_socket_and_its_tls_port(site, request):
@@ -235,16 +255,22 @@ def test_an_application_keeps_its_socket_and_its_tls_port(site, request):
 
     with ExitStack() as stack:
         asks = [stack.enter_context(station.application(url)) for url in urls]
-        station.succeeds(*with_socket_and_tls("Prepare"))
-        station.succeeds(*blocks("three-machines", "With a Unix socket or TLS"), *with_socket_and_tls("Copy"))
+        station.run(f"export REDISCLI_AUTH={PASSWORD} GRAPEVINE_SOURCE_AUTH={PASSWORD}\n")
+        station.succeeds(*blocks("three-machines", "Prepare", WITHOUT_UNIT))
+        describe(station, "three-machines", "Copy")
+        station.describe(source=None, app_hosts=None)
+        station.succeeds(APPLY, *blocks("three-machines", "With a Unix socket or TLS"))
 
-        add_router, forth = with_socket_and_tls("Switch")
-        station.run(f"chown daemon: {from_outside}\n{add_router.replace('redis.conf', 'inside.conf')}")
-        switch(forth)
+        describe(station, "three-machines", "Copy")
+        station.describe(
+            cluster_file("three-machines", "With a Unix socket or TLS").replace("redis.conf", "inside.conf")
+        )
+        station.run(f"chown daemon: {from_outside}\n{APPLY}")
+        switch(*blocks("three-machines", "Switch"))
         assert "PONG" not in station.run("redis-cli -p 6443 --tls --cacert ca.crt ping", check=False)
         assert STAND_IN or station.run(f"stat -c '%U %G %a' {from_outside}") == "daemon daemon 770\n"
 
-        copy_back, back, old_port = with_socket_and_tls("Go back")
+        copy_back, back, old_port = way_back_with_socket_and_tls()
         station.run(copy_back)
         switch(back)
         station.run(old_port.replace(path, from_outside))
@@ -254,24 +280,20 @@ def test_an_application_keeps_its_socket_and_its_tls_port(site, request):
 @pytest.mark.skipif(STAND_IN, reason="it tests the restrictions of the unit")
 def test_a_router_gets_the_rights_for_a_low_port_and_a_socket(site):
     station, hosts = site
-    provision = "scp -rq cluster/10.0.0.1 root@10.0.0.1: && ssh root@10.0.0.1 sh 10.0.0.1/provision"
-    station.run(
-        f"mkdir cluster; echo {PASSWORD} >cluster/password\n"
-        "grapevine setup --drop-in 10.0.0.1 --app-host 10.0.0.1 --app-port 379 --nodes 1 --wheel dist/*.whl\n"
-        f"{provision}\nexport REDISCLI_AUTH={PASSWORD}\n"
-        f"grapevine scale --shards 1 --replicas 0 -u rediss://10.0.0.1:6379 {CA}"
-    )
+    describe(station, "several-machines", "A router beside each application")
+    station.describe(machines=["10.0.0.1"], witnesses=None, app_hosts=["10.0.0.1"], app_port=379, replicas=0)
+    station.run(APPLY)
     assert cli_on(station, 1, "-p 379 set a 1") == "OK\n"
 
     station.run("ssh root@10.0.0.1 install -d -o daemon -g daemon /run/redis")
-    provision = provision.replace(" sh ", " SOCKET_OWNER=root sh ")
+    station.describe(socket_owner="root", app_config={"10.0.0.1": "redis.conf"})
     for path in ("/tmp/redis.sock", "/run/redis/redis.sock"):
         (station.home / "redis.conf").write_text(f"port 0\nunixsocket {path}\nunixsocketgroup users\n")
-        station.run(f"grapevine setup --app-host 10.0.0.1 --app-config redis.conf; {provision}")
+        station.run(APPLY)
         assert cli_on(station, 1, f"-s {path} get a") == "1\n"
         assert "refused" in cli_on(station, 1, "-p 379 ping")
 
-    station.run(f"grapevine setup; {provision}")
+    assert "nothing to do" in station.run(APPLY)
     hosts[1].power_off()
     hosts[1].boot()
     wait_until(lambda: cli_on(station, 1, f"-s {path} ping") == "PONG\n", within_s=60)

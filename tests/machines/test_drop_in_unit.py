@@ -2,15 +2,23 @@
 
 import shlex
 import sysconfig
-from pathlib import Path
 
 import pytest
 
+from chaos.hosts import HUB, ip, name
 from tests.cluster.namespaces import machines
-from tests.machines.machine import PYTHON_FOLDER, ROOT, SSH, STAND_IN, Machine, Workstation
+from tests.machines.machine import (
+    COPY_REDIS_UNIT,
+    PYTHON_FOLDER,
+    REDIS_UNIT,
+    ROOT,
+    STAND_IN,
+    Machine,
+    Workstation,
+    ssh_program,
+)
 from tests.support.waiting import wait_until
 
-REDIS_UNIT = Path("/lib/systemd/system/redis-server.service")
 UNIT = "grapevine-drop-in"
 KEYS = 200_000
 # The unit hides the home directories, where this checkout and its packages may be.
@@ -23,7 +31,7 @@ cat >/opt/grapevine/bin/grapevine <<'END'
 PYTHONPATH=/opt/packages exec {PYTHON_FOLDER}/python3 /opt/checkout/grapevine.py "$@"
 END
 chmod 755 /opt/grapevine/bin/grapevine
-cp {REDIS_UNIT} /etc/systemd/system/
+{COPY_REDIS_UNIT}
 echo 'requirepass secret' >>/etc/redis/redis.conf
 systemctl enable --now redis-server
 """
@@ -44,7 +52,8 @@ def run(tmp_path):
 
     (tmp_path / "wheels").mkdir()
     with machines(1):
-        station = Workstation(tmp_path, {"ssh": SSH})
+        station = Workstation(tmp_path, {"ssh": ssh_program(tmp_path)})
+        ip("-n", name(HUB), "addr", "add", "10.0.0.254/24", "dev", "br0")
         machine = Machine(1, tmp_path, tmp_path / "wheels")
         try:
             machine.boot()
@@ -56,8 +65,8 @@ def run(tmp_path):
 
 
 def test_no_write_is_lost_from_the_move_to_the_way_back(run):
-    def show(name):
-        return run(f"systemctl show --value --property {name} {UNIT}")
+    def show(what):
+        return run(f"systemctl show --value --property {what} {UNIT}")
 
     run(f"""redis-cli eval "for i = 1, {KEYS} do redis.call('set', i, i) end" 0""")
     page = (ROOT / "docs/reference/drop-in.md").read_text()

@@ -1,6 +1,4 @@
-"""docs/operate/several-machines.md, word for word: empty machines with systemd, the wheel, and real
-clients.
-"""
+"""docs/operate/several-machines.md, word for word: empty machines with systemd, a wheel and real clients."""
 
 import json
 import os
@@ -10,7 +8,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import zipfile
 from collections import defaultdict
 from contextlib import ExitStack
 from pathlib import Path
@@ -21,11 +18,13 @@ from chaos.hosts import HUB, ip, name
 from tests.cluster.namespaces import machines
 from tests.machines.docker import first_process
 from tests.machines.machine import HERE, ROOT, Workstation, save_journal
-from tests.machines.recipes import blocks, listing
+from tests.machines.recipes import blocks, cluster_file, listing
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.machines
 
+APPLY = "grapevine apply --yes"
+PASSWORD = "export REDISCLI_AUTH=$(cat cluster/password)\n"
 KEYS = 30_000  # so many that a new replica answers LOADING for a while
 
 
@@ -69,10 +68,15 @@ class Cluster:
         self.station.load("check", KEYS, self.host)
 
 
+def addresses(*numbers):
+    return [f"10.0.0.{each}" for each in numbers]
+
+
 def created(station, asked="10.0.0.2"):
     cluster = Cluster(station, "cluster", asked)
-    create, _ = blocks("several-machines", "Create the cluster")
-    station.run(create)
+    station.describe(cluster_file("several-machines", "Create the cluster"))
+    assert station.run(*blocks("several-machines", "Create the cluster")).endswith("OK\n")
+    station.run(PASSWORD)
     cluster.whole(3, 3)
     cluster.fill()
     return cluster
@@ -80,27 +84,18 @@ def created(station, asked="10.0.0.2"):
 
 def test_three_machines(site):
     station, hosts = site
-    cluster = Cluster(station, "cluster", "10.0.0.2")
-
-    create, show = blocks("several-machines", "Create the cluster")
-    assert station.run(create).endswith("OK\n")
-    station.run(show)
-    cluster.whole(3, 3)
-    cluster.fill()
+    cluster = created(station)
     assert "NOAUTH" in station.run("env -u REDISCLI_AUTH redis-cli -h 10.0.0.1 --tls --insecure get a")
     assert station.run("ssh root@10.0.0.1 find /etc/grapevine -type f -perm /007") == ""
     station.run("ssh root@10.0.0.1 systemctl reload grapevine@7000 grapevine-router@6379")
 
     # A changed wheel makes this an upgrade, too.
-    (change,) = blocks("several-machines", "Change parameters or upgrade")
-    newer = shutil.copy(next((station.home / "dist").iterdir()), station.home)
-    with zipfile.ZipFile(newer, "a") as wheel:
-        wheel.comment = b"newer"
-    station.run(f"grapevine setup --wheel {newer}")
+    station.describe(parameters={"maxmemory": "2gb"})
+    station.rebuild_wheel()
     (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-16"))
     before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
     with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
-        assert station.run(change).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
+        assert station.run(APPLY).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
     running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
     assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
     pid = station.run("ssh root@10.0.0.2 systemctl show --value -p MainPID grapevine@7000").strip()
@@ -116,7 +111,7 @@ def test_three_machines(site):
         wait_until(lambda: "cluster_state:ok" in cluster.cli("cluster info"))
         lose.__self__.boot()
         if lose == hosts[1].destroy:
-            station.run("scp -rq cluster/10.0.0.1 root@10.0.0.1: && ssh root@10.0.0.1 sh 10.0.0.1/provision")
+            station.run(APPLY)
         cluster.whole(3, 3)
         cluster.check_keys()
 
@@ -125,16 +120,22 @@ def test_routers_come_and_go(site):
     """The steps of docs/operate/routers.md. A router that was forgotten comes back as a new member."""
     station, _ = site
     cluster = created(station)
-    access = "-u rediss://10.0.0.1:6379 --cacert cluster/tls/ca.crt"
     for count in (2, 1, 2):
-        station.run(f"grapevine setup --routers {count}")
-        for host in ("10.0.0.1", "10.0.0.2", "10.0.0.3"):
-            station.run(f"scp -rq cluster/{host} root@{host}: && ssh root@{host} sh {host}/provision")
-        settle = f"grapevine scale --routers {count} {access}"
-        wait_until(lambda settle=settle: "each machine has" in station.run(settle, check=False), within_s=120)
+        station.describe(routers=count)
+        station.run(APPLY)
         cluster.whole(3, 3 * count)
-        assert station.run("ssh root@10.0.0.1 ls /etc/grapevine").count("router-") == count
+        assert station.run("ssh root@10.0.0.1 ls /etc/grapevine").count("router-") == 2 * count
     cluster.check_keys()
+
+
+def test_quorum_writes_outlive_a_machine(site):
+    station, hosts = site
+    cluster = created(station)
+    station.describe(cluster_file("several-machines", "Quorum writes"))
+    with station.losing_no_write("10.0.0.2"):
+        station.run(APPLY)
+        hosts[1].power_off()
+        wait_until(lambda: all(cluster.cli(f"set {key} 1") == "OK\n" for key in "abc"), within_s=90)
 
 
 def test_machines_come_and_go(tmp_path, site):
@@ -145,27 +146,27 @@ def test_machines_come_and_go(tmp_path, site):
         assert "takes over from 10.0.0.3" in station.run(drain)
         assert "takes over" in station.run(rebalance)
 
-    (add,) = blocks("several-machines", "Add a machine")
+    station.describe(machines=addresses(1, 2, 3, 4), shards=4)
     with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
-        assert "warning" not in station.run(add)
+        assert "warning" not in station.run(APPLY)
     cluster.whole(4, 4)
 
-    (replace,) = blocks("several-machines", "Replace a machine")
+    station.describe(machines=addresses(2, 3, 4, 5))
     save_journal(station, hosts[1], tmp_path)
     hosts[1].destroy()
-    assert "warning" not in station.run(replace)
+    assert "10.0.0.1 keeps the cluster's secrets" in station.run(APPLY)
     cluster.whole(4, 4)
     cluster.check_keys()
     assert "10.0.0.1:" not in cluster.cli("info cluster")  # nor its router
 
-    (remove,) = blocks("several-machines", "Remove a machine")
+    station.describe(machines=addresses(2, 3, 5), shards=3)
     with station.losing_no_write("10.0.0.2", "10.0.0.3", "10.0.0.5"):
-        assert "warning" not in station.run(remove)
+        assert "warning" not in station.run(APPLY)
     cluster.whole(3, 3)
     cluster.check_keys()
 
 
-def use_ipv6(station, hosts, place, *, only):
+def use_ipv6(station, hosts, *, only):
     """Returns what runs a block of the page there: with IPv6 addresses, or with names that have both."""
     for number, device, last in [(HUB, "br0", 254), *((each, "eth0", each) for each in hosts)]:
         if only:
@@ -176,8 +177,6 @@ def use_ipv6(station, hosts, place, *, only):
     records = ""
     for number, machine in hosts.items():
         records += f"2001:db8::{number} m{number}.example\n{machine.address} m{number}.example\n"
-        for alias in (f"2001:db8::{number}", f"m{number}.example"):
-            (place / f"{alias}.pid").symlink_to(f"{machine.address}.pid")
     (station.home / "hosts").write_text(records)
 
     def run(block, **options):
@@ -192,30 +191,34 @@ def use_ipv6(station, hosts, place, *, only):
 
 
 @pytest.mark.parametrize("network", ["ipv6", "dual"])
-def test_other_networks(tmp_path, site, network):
+def test_other_networks(site, network):
     station, hosts = site
-    run = use_ipv6(station, hosts, tmp_path, only=network == "ipv6")
+    run = use_ipv6(station, hosts, only=network == "ipv6")
     cluster = Cluster(station, "cluster", "[2001:db8::2]" if network == "ipv6" else "10.0.0.2")
-    create, show = blocks("several-machines", "Create the cluster")
-    assert run(create).endswith("OK\n")
-    run(show)
+
+    def apply(*numbers, **keys):
+        names = [f"2001:db8::{each}" if network == "ipv6" else f"m{each}.example" for each in numbers]
+        station.describe(machines=names, **keys)
+        return run(APPLY)
+
+    station.describe(cluster_file("several-machines", "Create the cluster"))
+    apply(1, 2, 3)
+    station.run(PASSWORD)
     cluster.whole(3, 3)
     cluster.fill()
-    for heading in ("Change parameters or upgrade", "Drain a machine", "Add a machine"):
-        for block in blocks("several-machines", heading):
-            assert "warning" not in run(block)
+    assert "warning" not in apply(1, 2, 3, 4, shards=4, parameters={"maxmemory": "2gb"})
+    for block in blocks("several-machines", "Drain a machine"):
+        assert "warning" not in run(block)
 
     hosts[1].power_off()
     wait_until(lambda: not cluster.status()["healthy"], within_s=90)
-    run(show, check=False)
-    run(*blocks("several-machines", "Replace a machine"))
+    apply(2, 3, 4, 5)
     hosts[1].boot()
     ask = "redis-cli -h 10.0.0.1 --tls --cacert cluster/tls/ca.crt -p $port info cluster"
     ask_all = f"for port in 6379 7000 7001; do {ask}; done"
     wait_until(lambda: run(ask_all, check=False, quiet=True).count("grapevine_removed:1") == 3, within_s=90)
 
-    assert "warning" not in run(*blocks("several-machines", "Remove a machine"))
-    run(show)
+    assert "warning" not in apply(1, 2, 3, shards=3)  # the first machine begins anew
     cluster.whole(3, 3)
     cluster.check_keys()
 
@@ -227,7 +230,7 @@ def test_one_address_and_its_certificates(site):
     cluster = created(station)
     for language in ("hosts", "python", "haproxy"):
         (station.home / f"page.{language}").write_text(
-            listing("several-machines", language).replace("6379", "6378")
+            listing("one-address", language).replace("6379", "6378")
         )
     (station.home / "local.hosts").write_text("127.0.0.1 cache.example\n")
 
@@ -241,19 +244,14 @@ def test_one_address_and_its_certificates(site):
 
     assert not is_served("page.hosts")
     station.run("ssh root@10.0.0.2 rm /etc/grapevine/.node.crt /etc/grapevine/.ca.crt")  # as after 0.8
-    (add_name,) = blocks("several-machines", "One address for plain clients")
-    (renew,) = blocks("several-machines", "Certificates")
+    station.describe(listing("one-address", "toml"))
     with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
-        assert "kept" not in station.run(add_name) + station.run(renew)
+        assert not re.search("your own|restart", station.run(f"{APPLY} && {APPLY} --renew"))
         wait_until(lambda: all(shows_its_certificate(hosts[number].address) for number in (1, 2, 3)))
     assert is_served("page.hosts")
 
-    station.run("grapevine setup --app-host 10.0.0.3")
-    station.run("scp -rq cluster/10.0.0.3 root@10.0.0.3: && ssh root@10.0.0.3 sh 10.0.0.3/provision")
-    assert station.run("ssh root@10.0.0.3 REDISCLI_AUTH=$REDISCLI_AUTH redis-cli get greeting") == "hello\n"
-
-    station.run("grapevine setup --app-host 10.0.0.3")
-    station.run("scp -rq cluster/10.0.0.3 root@10.0.0.3: && ssh root@10.0.0.3 sh 10.0.0.3/provision")
+    station.describe(app_hosts=["10.0.0.3"])
+    station.run(APPLY)
     assert station.run("ssh root@10.0.0.3 REDISCLI_AUTH=$REDISCLI_AUTH redis-cli get greeting") == "hello\n"
 
     with station.serving("haproxy -d -f page.haproxy", "polling mechanism"):
@@ -263,10 +261,13 @@ def test_one_address_and_its_certificates(site):
             lambda: [m["role"] for m in cluster.status()["members"]].count("primary") == 3, within_s=90
         )
         assert all(map(is_served, ["page.hosts", *["local.hosts"] * 3]))
+    hosts[1].boot()
+    cluster.whole(3, 3)
 
     own = "openssl req -x509 -key /etc/grapevine/node.key -subj /CN=own -out /etc/grapevine/node.crt"
     for change in (own, "rm /etc/grapevine/.node.crt"):
-        assert "kept your own" in station.run(f"ssh root@10.0.0.2 '{change} && sh 10.0.0.2/provision'")
+        station.run(f"ssh root@10.0.0.2 {change}")
+        assert "keeps your own" in station.run(f"{APPLY} --renew", check=False)
         assert "own" in station.run(
             "ssh root@10.0.0.2 openssl x509 -in /etc/grapevine/node.crt -noout -subject"
         )
@@ -288,6 +289,7 @@ def test_recovery(tmp_path, site):
     assert int(cluster.cli("-p 7000 dbsize")) + int(cluster.cli("-p 7001 dbsize")) > KEYS / 3
     cluster.fill()
 
+    station.describe(machines=addresses(1, 4, 5))
     with station.losing_no_write("10.0.0.1"):
         station.run(replace)
     members = cluster.whole(3, 3)
@@ -340,7 +342,7 @@ def test_containers(tmp_path, docker_host):
     with machines(7), ExitStack() as stack:
         stack.callback(station.run, "docker compose --project-directory containers down")
         cluster = Cluster(station, "containers", "172.30.77.9")
-        create, upgrade = blocks("several-machines", "Containers on one host")
+        create, upgrade = blocks("containers", "Containers on one host")
         assert station.run(create).endswith("OK\n")
 
         ip("-n", name(HUB), "addr", "add", "172.30.77.1/24", "dev", "br0")  # as a Linux host has

@@ -54,7 +54,8 @@ INTERRUPTED: Final = 130
 # The commands that must take --dry-run.
 CHANGING: Final = frozenset(
     {
-        "up", "down", "restart", "setup", "scale", "rebalance", "drain", "remove", "enable-cluster", "delete",
+        "up", "down", "restart", "apply", "setup", "scale", "rebalance", "drain", "remove", "enable-cluster",
+        "delete",
         "disconnect", "backup", "backups", "restore", "follow", "recover", "config set", "config reset",
         "namespace set", "namespace delete", "database spread", "database whole", "seal",
     }

@@ -46,7 +46,11 @@ def said(loads, info):
             [f"the router {A} is the bottleneck: it uses 80%", "scale --routers 2 --dir DIR on its machine"],
         ),
         ({A: 1.02, B: 0.9}, POD, ["each uses at least 90%", "To add a router", "router.replicaCount=3"]),
-        ({A: 1.02, B: 0.6, C: 0.6}, SETUP, ["uses 100%", "To add a router, run grapevine setup --routers 2"]),
+        (
+            {A: 1.02, B: 0.6, C: 0.6},
+            SETUP,
+            ["uses 100%", "To add a router, set routers = 2 in the cluster's file"],
+        ),
         ({A: 0.9, B: 0.1}, POD, [f"the router {A} is", "spread the connections", "replicaCount=3"]),
         ({A: 0.9}, SETUP | {"machine": "host"}, ["containers cannot share a port"]),
         ({A: 0.9, B: 0.9}, {}, ["scale --routers 2 --dir DIR on its machine"]),

@@ -3,7 +3,7 @@
 from deploy.commands.main import build_parser
 from node.config.argument_parser import command_parsers
 
-WITHOUT_TARGET = {"up", "setup", "completion", "node", "router", "pod", "manage", "chaos", "bench"}
+WITHOUT_TARGET = {"up", "apply", "setup", "completion", "node", "router", "pod", "manage", "chaos", "bench"}
 PARSER = build_parser()
 NAMES = [name for name, _ in command_parsers(PARSER) if name not in WITHOUT_TARGET]
 ARGUMENTS = {

@@ -83,11 +83,11 @@ def test_a_missing_directory_is_no_redis_without_data(tmp_path):
 @pytest.mark.extended
 def test_setup_gives_the_preset_only_to_a_new_cluster(tmp_path):
     def setup(name, *options):
-        return grapevine("setup", "127.0.0.2", "127.0.0.3", "--dir", str(tmp_path / name), *options)
+        return grapevine("setup", "--subnet", "127.0.9.0/24", "--dir", str(tmp_path / name), *options)
 
     assert "--shards 1 --replicas 1" in setup("new", "--drop-in", "--set", "save=60 1").stdout
     assert setup("new", "--drop-in").returncode == 0
-    [router] = (tmp_path / "new/127.0.0.2/etc").glob("*6379.conf")
+    [router] = (tmp_path / "new/containers").glob("*6379.conf")
     assert (PRESET | {"save": "60 1"}).items() <= by_key(Config.load(router).shared()).items()
 
     assert setup("old").returncode == 0

@@ -13,7 +13,7 @@ from deploy.local.plan import ClusterPlan
 from deploy.machines.certificates import foreign_notes
 from node.config.config import Config
 
-ETC, CA = Path("cluster/10.0.0.1/etc"), Path("cluster/tls/ca.crt")
+ETC, CA = Path("cluster/containers"), Path("cluster/tls/ca.crt")
 CERTIFICATE, KEY = ETC / "node.crt", ETC / "node.key"
 NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout")
 
@@ -23,7 +23,7 @@ def setup(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
 
     def run(*words, status=0):
-        assert main(["setup", "10.0.0.1", *words]) == status
+        assert main(["setup", "--subnet", "10.0.0.0/24", *words]) == status
         return " ".join("".join(capsys.readouterr()).split())
 
     return run
@@ -44,14 +44,13 @@ def contents():
 def test_shared_names_stay_until_others_are_given(setup):
     setup("--tls-name", "Cache.Example.", "--tls-name", "10.0.0.100")
     before = contents()
-    assert "cannot ask the cluster" in setup("10.0.0.2", "--set", "maxmemory=1gb")
+    assert "cannot ask the cluster" in setup("--set", "maxmemory=1gb")
     assert contents() == before
-    for file in (CERTIFICATE, "cluster/10.0.0.2/etc/node.crt"):
-        assert is_valid("-verify_hostname", "cache.example", "-verify_ip", "10.0.0.100", file=file)
+    assert is_valid("-verify_hostname", "cache.example", "-verify_ip", "10.0.0.100")
     for bad in ("cache:6378", "a..b", "cäche", "a=b"):
-        assert "--tls-name" in setup("--tls-name", bad, status=1)
+        assert "TLS name" in setup("--tls-name", bad, status=1)
     setup("--tls-name", "")
-    assert is_valid("-verify_ip", "10.0.0.1")
+    assert is_valid("-verify_ip", "10.0.0.9")
     assert not is_valid("-verify_hostname", "cache.example")
     assert "tls_names" not in json.loads(Path("cluster/setup.json").read_text())
 
@@ -73,8 +72,9 @@ def test_old_and_renewed_files_verify_each_other(setup, monkeypatch, days, words
 @pytest.mark.parametrize("subject", ["cache", "Grapevine node"])
 @pytest.mark.parametrize("signer", [("-CA", CA, "-CAkey", CA.with_suffix(".key")), ()])
 def test_the_users_certificate_stays_and_its_flaws_are_named(setup, subject, signer):
-    setup()
-    facts = ("-days", "5", "-subj", f"/CN={subject}", "-addext", "subjectAltName=IP:10.0.0.1,DNS:*.example")
+    setup("--nodes", "1")
+    names = "IP:10.0.0.9,IP:10.0.0.10,IP:127.0.0.1,DNS:localhost,DNS:*.example"
+    facts = ("-days", "5", "-subj", f"/CN={subject}", "-addext", f"subjectAltName={names}")
     assert openssl("req", "-x509", *NEW_KEY, KEY, "-out", CERTIFICATE, *facts, *signer)
     before = contents()[:2]
     output = setup("--renew", "--tls-name", "cache.example,cache.test")

@@ -31,7 +31,7 @@ sentinel monitor mymaster {host} {port} 2
 sentinel down-after-milliseconds mymaster 5000
 sentinel failover-timeout mymaster 15000
 """
-# The recipe of docs/operate/several-machines.md, without TLS. `balance first` sends all to the victim.
+# The recipe of docs/operate/one-address.md, without TLS. `balance first` sends all to the victim.
 HAPROXY: Final = r"""listen cache
     mode tcp
     bind {address}

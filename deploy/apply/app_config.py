@@ -1,7 +1,4 @@
-"""`setup --app-config`: gives an application's host the ports, certificate and socket of a redis.conf.
-
-The copies in DIR/HOST/etc are the only record, so later runs need neither that file nor its key.
-"""
+"""The key `app-config`: gives an application's host the ports, certificate and socket of a redis.conf."""
 
 from __future__ import annotations
 
@@ -46,10 +43,10 @@ def app_files(redis_conf: Path, taken: Container[int]) -> dict[str, bytes]:
 def _check(config: Config, file: Path, taken: Container[int]) -> None:
     tls_port = config.integer("tls-port")
     if not (config.integer("port") or tls_port or config.text("unixsocket")):
-        raise PlanError(f"--app-config {file} has no port, tls-port or unixsocket")
+        raise PlanError(f"app-config {file} has no port, tls-port or unixsocket")
     for name in ("unixsocket", "unixsocketgroup"):
         if not _PLAIN_WORD.fullmatch(config.text(name)):
-            raise PlanError(f"--app-config {file}: {name} may have only letters, digits and _ . / + -")
+            raise PlanError(f"app-config {file}: {name} may have only letters, digits and _ . / + -")
     if not tls_port:
         return
 
@@ -57,14 +54,6 @@ def _check(config: Config, file: Path, taken: Container[int]) -> None:
     addresses = {word.removeprefix("-") for word in config.text("bind").split()}
     if tls_port in taken and addresses - {"127.0.0.1", "::1", "localhost"}:
         raise PlanError(
-            f"--app-config {file}: the cluster has port {tls_port} on that host. Limit the file's bind to"
-            " 127.0.0.1, or create the cluster with another --router-port or --port"
+            f"app-config {file}: the cluster has port {tls_port} on that host. Limit the file's bind to"
+            " 127.0.0.1, or create the cluster with another router-port or port"
         )
-
-
-def entrances_in(file: Path) -> str:
-    """Names what a host's APP_CONFIG opens."""
-    config = Config.load(file)
-    port, tls_port = config.integer("port"), config.integer("tls-port")
-    names = [f"127.0.0.1:{port}" if port else "", f"TLS port {tls_port}" if tls_port else ""]
-    return ", ".join(filter(None, [*names, config.text("unixsocket")]))

@@ -1,0 +1,491 @@
+"""Compares the file with the hosts and the cluster, and lists the steps between them. No I/O.
+
+A plan follows from these facts alone, so the run after an interrupted one plans what is left.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from client.topology import Address
+from deploy.machines.layout import Member, seeds_of
+from gossip.shape import Shape
+
+VOTING_HOSTS_MIN: Final = 3  # with fewer, one host holds a majority of the voters
+
+
+@dataclass(frozen=True, slots=True)
+class Goal:
+    """What the file and the options ask for. `source_host`: the application's host of the source, or ''."""
+
+    members: Sequence[Member]
+    shape: Shape
+    source_host: str = ""
+    switches: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Unit:
+    """A process that a host has installed.
+
+    Attributes:
+        is_stale: it runs with other files than the goal's.
+        is_removed: it tells that the cluster has forgotten it.
+    """
+
+    name: str
+    kind: str
+    address: Address
+    runs: bool = True
+    answers: bool = True
+    is_stale: bool = False
+    is_removed: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """A host of the file, or one that an earlier run has provisioned.
+
+    Attributes:
+        obstacle: why it cannot be provisioned.
+        is_off: that is because it does not answer.
+        differences: what provisioning would change.
+    """
+
+    address: str
+    obstacle: str = ""
+    is_off: bool = False
+    differences: Sequence[str] = ()
+    units: Sequence[Unit] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Process:
+    """A member, as the cluster lists it. `is_only_copy`: its data would not outlast its end."""
+
+    kind: str
+    answers: bool = True
+    votes: bool = True
+    is_only_copy: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """A cluster that has slots.
+
+    Attributes:
+        shape: the one that it has reached; None while it changes, or if it has been told none.
+        no_majority: what to do if the voters have none.
+        follow_mode: `none`, `following` or `fenced`.
+    """
+
+    members: Mapping[Address, Process]
+    shape: Shape | None
+    no_majority: str = ""
+    follow_mode: str = "none"
+    has_keys: bool = False
+
+
+class Source(Enum):
+    NONE = auto()
+    SILENT = auto()
+    WRITABLE = auto()
+    FENCED = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Fleet:
+    """All facts. `obstacles`: further reasons to change nothing. `source_silence`: why it is SILENT."""
+
+    hosts: Mapping[str, Host]
+    cluster: Cluster | None = None
+    source: Source = Source.NONE
+    source_silence: str = ""
+    obstacles: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Provision:
+    host: str
+    differences: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"provision {self.host}: {', '.join(self.differences)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Restart:
+    """Of those that are still stale by then."""
+
+    addresses: tuple[Address, ...]
+
+    def __str__(self) -> str:
+        return f"restart, one at a time: {', '.join(map(str, self.addresses))}"
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveHost:
+    address: str
+    is_lost: bool
+
+    def __str__(self) -> str:
+        return f"remove {self.address} from the cluster{': it does not answer' * self.is_lost}"
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveNodes:
+    addresses: tuple[Address, ...]
+
+    def __str__(self) -> str:
+        return f"remove the nodes {', '.join(map(str, self.addresses))} from the cluster"
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetRouters:
+    def __str__(self) -> str:
+        return "remove the stopped routers from the cluster"
+
+
+@dataclass(frozen=True, slots=True)
+class Clear:
+    """Deletes processes that are no members."""
+
+    host: str
+    units: tuple[str, ...]
+
+    def __str__(self) -> str:
+        names = ", ".join(each.removesuffix(".service") for each in self.units)
+        return f"clear {self.host}: stop {names}, and delete their files"
+
+
+@dataclass(frozen=True, slots=True)
+class DropFolder:
+    host: str
+
+    def __str__(self) -> str:
+        return f"delete the files for {self.host} from the cluster's directory"
+
+
+@dataclass(frozen=True, slots=True)
+class Scale:
+    shape: Shape
+    forms: bool
+
+    def __str__(self) -> str:
+        return f"{'form' if self.forms else 'scale to'} {self.shape}"
+
+
+@dataclass(frozen=True, slots=True)
+class Follow:
+    def __str__(self) -> str:
+        return "copy the source, and follow its changes"
+
+
+@dataclass(frozen=True, slots=True)
+class Switch:
+    def __str__(self) -> str:
+        return "move the writes from the source to the cluster"
+
+
+@dataclass(frozen=True, slots=True)
+class StopSource:
+    host: str
+
+    def __str__(self) -> str:
+        return f"stop the source for good, so that the router on {self.host} takes its port"
+
+
+type Step = (
+    Provision | Restart | RemoveHost | RemoveNodes | ForgetRouters | Clear | DropFolder | Scale
+    | Follow | Switch | StopSource
+)  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """With `refusals` it has no steps.
+
+    Attributes:
+        awaits_switch: after the steps, the cluster follows its source.
+        waiting: the hosts that get their files only at that switch.
+    """
+
+    steps: Sequence[Step] = ()
+    refusals: Sequence[str] = ()
+    warnings: Sequence[str] = ()
+    awaits_switch: bool = False
+    waiting: Sequence[str] = ()
+
+
+def make_plan(goal: Goal, fleet: Fleet) -> Plan:
+    planner = _Planner(goal, fleet)
+    if refusals := list(planner.refusals()):
+        return Plan(refusals=refusals)
+    return Plan(
+        list(planner.steps()), (), list(planner.warnings()), planner.awaits_switch(), planner.waiting()
+    )
+
+
+class _Planner:
+    def __init__(self, goal: Goal, fleet: Fleet) -> None:
+        self._goal = goal
+        self._fleet = fleet
+        self._cluster = fleet.cluster
+        self._members = fleet.cluster.members if fleet.cluster else {}
+
+        self._wanted: dict[str, list[Member]] = {}
+        for each in goal.members:
+            self._wanted.setdefault(each.host, []).append(each)
+        self._addresses = {each.address.host for each in goal.members}
+        self._nodes = {each.address for each in goal.members if each.kind == "node"}
+        self._voting = {each.host for each in goal.members if each.is_on_voting_host}
+        self._former = [name for name in fleet.hosts if name not in self._wanted]
+
+    # --- what stops a run ----------------------------------------------------------------------------
+
+    def refusals(self) -> Iterator[str]:
+        if changed := next(self._changed_ports(), ""):  # the other facts were sought at the wrong ports
+            yield changed
+            return
+
+        for name in self._wanted:
+            host = self._fleet.hosts[name]
+            if host.obstacle and not self._is_skipped(name):
+                yield f"{name}: {host.obstacle}{', or take it out of the file' * host.is_off}"
+        yield from self._fleet.obstacles
+        yield from self._cluster_refusals(self._cluster) if self._cluster else self._doubts_about_cluster()
+        yield from self._source_refusals()
+
+    def _changed_ports(self) -> Iterator[str]:
+        for kind, key in (("router", "router-port"), ("node", "port")):
+            port = next(each.address.port for each in self._goal.members if each.kind == kind)
+            for name, host in self._fleet.hosts.items():
+                ports = [each.address.port for each in host.units if each.kind == kind]
+                if name in self._wanted and ports and min(ports) != port and self._keeps(name, kind):
+                    yield (
+                        f"{name} has {key} {min(ports)}. A port names a process and its data, so it cannot"
+                        " change: write that one into the file"
+                    )
+
+    def _keeps(self, name: str, kind: str) -> bool:
+        return any(each.kind == kind for each in self._wanted[name])
+
+    def _doubts_about_cluster(self) -> Iterator[str]:
+        """No member tells of slots. One that does not answer may have them, and the only copy of the data."""
+        for name in self._former:
+            host = self._fleet.hosts[name]
+            if host.obstacle or not all(each.answers for each in host.units):
+                yield (
+                    f"{name} may have the cluster's data, and no member answers: put it back into the file."
+                    " If it never ran, delete its folder in the cluster's directory"
+                )
+
+    def _cluster_refusals(self, cluster: Cluster) -> Iterator[str]:
+        units = [each for name in self._wanted for each in self._fleet.hosts[name].units]
+        if cluster.no_majority and all(
+            each.answers for each in units
+        ):  # else provisioning may bring them back
+            yield cluster.no_majority
+            return
+
+        answering = {at.host for at, each in self._members.items() if each.answers}
+        answering |= {each.address.host for each in units if not each.is_removed} & self._member_hosts()
+        if not any(seed.host in answering for seed in seeds_of(self._goal.members)):
+            yield "new members could not find the cluster: keep one of its machines first in the list for now"
+
+        voting = {at.host for at, each in self._members.items() if each.votes}
+        if len(self._voting) < min(len(voting), VOTING_HOSTS_MIN):
+            yield (
+                f"with {len(self._voting)} of {len(voting)} voting hosts left, the loss of one would cost the"
+                " majority: add a machine or a witness"
+            )
+        for name, (first, *_) in self._wanted.items():
+            if name not in self._voting and first.address.host in voting:
+                yield f"{name} votes: take it out of the file in one run, and add it to app-hosts in the next"
+
+        for at, each in self._members.items():
+            if each.is_only_copy and not each.answers and at not in self._nodes:
+                yield f"{at} is down, and no replica has its data: bring it back (docs/operate/failover.md)"
+        if not self._goal.shape.replicas:
+            for at in self._stale():
+                if at in self._members and self._members[at].is_only_copy:
+                    yield (
+                        f"{at} has to restart, and would lose its data: set replicas = 1, or first run"
+                        " grapevine config set appendonly yes"
+                    )
+
+    def _source_refusals(self) -> Iterator[str]:
+        source, cluster = self._fleet.source, self._cluster
+        if source is Source.NONE:
+            if self._goal.switches:
+                yield "--switch moves the writes from a source, and the file names none"
+        elif cluster and cluster.follow_mode == "fenced":
+            yield "the cluster has handed its writes to another one: delete the line source"
+        elif source is Source.SILENT and not self._has_switched():
+            yield (
+                f"the source cannot be copied: {self._fleet.source_silence}. It must listen at an address"
+                " that the machines reach (docs/operate/three-machines.md)"
+            )
+        elif source is Source.FENCED and not self._has_switched() and not self._follows():
+            yield "the source takes no writes, because another cluster has taken them over: name that one"
+        elif source is Source.WRITABLE and cluster and cluster.has_keys and not self._follows():
+            yield (
+                "both the source and the cluster take writes, and the cluster has keys. To keep them, delete"
+                " the line source. To discard them, run grapevine follow SOURCE --replace"
+            )
+
+    def warnings(self) -> Iterator[str]:
+        for name in filter(self._is_skipped, self._wanted):
+            yield f"{name} is off, so it is skipped: run this again when it is back"
+        for name in self._former:
+            if obstacle := self._fleet.hosts[name].obstacle:
+                yield f"{name} keeps the cluster's secrets and its units: {obstacle}"
+
+        if len({each.zone for each in self._goal.members if each.is_on_voting_host}) < VOTING_HOSTS_MIN:
+            yield f"with fewer than {VOTING_HOSTS_MIN} zones, the loss of one can stop the cluster"
+
+    # --- the steps -----------------------------------------------------------------------------------
+
+    def steps(self) -> Iterator[Step]:
+        is_deferred = self._is_source_host_deferred()
+        hosts = [name for name in self._wanted if not (is_deferred and name == self._goal.source_host)]
+        for name in hosts:
+            yield from () if self._is_skipped(name) else self._installs(name)
+
+        if self._cluster is None:  # what else an interrupted run has left shows only in a cluster with slots
+            yield Scale(self._goal.shape, forms=True)
+        else:
+            yield from self._changes(self._cluster)
+            yield from self._clearings()
+        yield from self._take_over()
+
+    def _changes(self, cluster: Cluster) -> Iterator[Step]:
+        lost, leaving = self._removals()
+        yield from lost  # a restart needs all members
+        if self._has_surplus_routers():
+            yield ForgetRouters()
+
+        are_all_there = all(at in self._members and self._members[at].answers for at in self._nodes)
+        is_in_shape = cluster.shape == self._goal.shape and are_all_there and not (lost or leaving)
+        reshapes = leaving if is_in_shape else [*leaving, Scale(self._goal.shape, forms=False)]
+        restarts = [Restart(stale)] if (stale := self._stale()) else []
+        if any(each.is_only_copy for each in self._members.values()):  # it needs its replica first
+            yield from (*reshapes, *restarts)
+        else:
+            yield from (*restarts, *reshapes)
+
+    def _installs(self, name: str) -> Iterator[Step]:
+        host = self._fleet.hosts[name]
+        wanted = {each.unit for each in self._wanted[name]}
+        if removed := tuple(each.name for each in host.units if each.is_removed and each.name in wanted):
+            yield Clear(name, removed)
+
+        running = {each.name for each in host.units if each.runs and not each.is_removed}
+        starts = [
+            f"start {each.unit.removesuffix('.service')}"
+            for each in self._wanted[name]
+            if each.unit not in running
+        ]
+        if not host.units:
+            yield Provision(
+                name, (*(each for each in host.differences if each.startswith("version")), *starts)
+            )
+        elif host.differences or starts:
+            yield Provision(name, (*host.differences, *starts))
+
+    def _stale(self) -> tuple[Address, ...]:
+        return tuple(
+            unit.address
+            for name, members in self._wanted.items()
+            for unit in self._fleet.hosts[name].units
+            if unit.is_stale and not unit.is_removed and any(each.unit == unit.name for each in members)
+        )
+
+    def _removals(self) -> tuple[list[Step], list[Step]]:
+        """Those of members that do not answer, and the others."""
+        members = self._members
+        lost: list[Step] = []
+        leaving: list[Step] = []
+        for address in sorted({at.host for at in members} - self._addresses):
+            is_lost = not all(each.answers for at, each in members.items() if at.host == address)
+            (lost if is_lost else leaving).append(RemoveHost(address, is_lost))
+
+        nodes = (at for at, each in members.items() if each.kind == "node" and at.host in self._addresses)
+        if surplus := tuple(sorted(at for at in nodes if at not in self._nodes)):
+            (leaving if all(members[at].answers for at in surplus) else lost).append(RemoveNodes(surplus))
+        return lost, leaving
+
+    def _has_surplus_routers(self) -> bool:
+        wanted = Counter(each.address.host for each in self._goal.members if each.kind == "router")
+        listed = Counter(at.host for at, each in self._members.items() if each.kind == "router")
+        hosts = (self._fleet.hosts[name].address for name in self._wanted if not self._is_skipped(name))
+        return any(listed[address] > wanted[address] for address in hosts)
+
+    def _clearings(self) -> Iterator[Step]:
+        for name, host in self._fleet.hosts.items():
+            if name in self._wanted:  # provisioning stops its surplus routers
+                units = [
+                    each for each in host.units if each.kind == "node" and each.address not in self._nodes
+                ]
+            else:  # unless the file only has another name for it
+                units = [] if host.address in self._addresses else list(host.units)
+            if units:
+                yield Clear(name, tuple(each.name for each in units))
+        yield from map(DropFolder, self._former)
+
+    def _take_over(self) -> Iterator[Step]:
+        host = self._goal.source_host
+        if self._fleet.source is Source.NONE:
+            return
+        if self._has_switched():
+            if host and self._fleet.source is Source.FENCED:
+                yield StopSource(host)
+            return
+
+        if not self._follows():
+            yield Follow()
+        if self._goal.switches:
+            yield from self._installs(host) if self._is_source_host_deferred() else ()
+            yield Switch()
+            yield from [StopSource(host)] if host else ()
+
+    def awaits_switch(self) -> bool:
+        return self._fleet.source is not Source.NONE and not self._has_switched() and not self._goal.switches
+
+    def waiting(self) -> list[str]:
+        return [self._goal.source_host] if self.awaits_switch() and self._is_source_host_deferred() else []
+
+    # --- facts ---------------------------------------------------------------------------------------
+
+    def _member_hosts(self) -> set[str]:
+        return {at.host for at in self._members}
+
+    def _is_skipped(self, name: str) -> bool:
+        """Whether it is an application's host that is off."""
+        host = self._fleet.hosts[name]
+        runs = any(each.answers for at, each in self._members.items() if at.host == host.address)
+        is_needed = name in self._voting or (name == self._goal.source_host and not self._has_switched())
+        return host.is_off and not runs and not is_needed
+
+    def _follows(self) -> bool:
+        return self._cluster is not None and self._cluster.follow_mode == "following"
+
+    def _is_source_host_deferred(self) -> bool:
+        """Its router would take the port if the source restarted, so it comes only just before the switch."""
+        name = self._goal.source_host
+        if not name or name in self._voting or self._has_switched():
+            return False
+        return not self._fleet.hosts[name].units
+
+    def _has_switched(self) -> bool:
+        if self._cluster is None or self._follows() or self._fleet.source is Source.WRITABLE:
+            return False
+        name = self._goal.source_host
+        has_late_router = (
+            name and name not in self._voting and self._fleet.hosts[name].address in self._member_hosts()
+        )
+        return self._cluster.has_keys or bool(has_late_router)

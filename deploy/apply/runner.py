@@ -1,0 +1,206 @@
+"""Takes the steps of a plan. Each starts from what it finds, and is one of the other commands' operations."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from client.call import Refused
+from client.errors import Failed, NotYet
+from client.inspection.node_view import NodeView, observe_all
+from client.settings import config_set, set_at_process
+from client.slot_moves import Interrupted
+from client.topology import Address
+from deploy.apply.access import member_of
+from deploy.apply.cluster_file import ClusterFile
+from deploy.apply.host_files import host_folders
+from deploy.apply.look import look_at_hosts
+from deploy.apply.planner import (
+    Clear,
+    DropFolder,
+    Follow,
+    ForgetRouters,
+    Provision,
+    RemoveHost,
+    RemoveNodes,
+    Restart,
+    Scale,
+    Step,
+    StopSource,
+    Switch,
+)
+from deploy.apply.ssh import Ssh
+from deploy.following.progress import await_copy
+from deploy.following.side import Layout, Side, survey
+from deploy.machines.removal import remove
+from deploy.operations.following import FollowAction, FollowOptions
+from deploy.operations.restart_remote import restart_remote
+from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading, wait_healthy
+from deploy.operations.scale_remote import want
+from deploy.operations.scale_routers import settle_routers
+
+if TYPE_CHECKING:
+    from deploy.local.report import InteractiveReporter
+
+SAMPLE_KEYS: Final = 100  # writers wait while they are compared
+
+
+@dataclass(frozen=True, slots=True)
+class Runner:
+    """`cluster`: its seeds are the routers of the file's machines. `has_slots`: at the start of the run."""
+
+    file: ClusterFile
+    cluster: Side
+    source: Side | None
+    has_slots: bool
+    reporter: InteractiveReporter
+    stop: trio.Event
+
+    async def take(self, step: Step) -> int:
+        """Returns 0, or the exit status if the user has declined or interrupted it. Raises Failed."""
+        match step:
+            case Provision(host):
+                await self._provision(host)
+            case Restart():
+                return await self._restart()
+            case RemoveHost(host):
+                return await self._remove(host, ())
+            case RemoveNodes(addresses):
+                return await self._remove(", ".join(map(str, addresses)), addresses)
+            case ForgetRouters():
+                await self._forget_routers()
+            case Clear(host, units):
+                await self._on(host, "installed.sh", "clear", *units)
+            case DropFolder(host):
+                (self.file.directory / host / "units").unlink()  # from here on it is no host's folder
+                shutil.rmtree(self.file.directory / host)
+            case Scale(shape):
+                address = await member_of(self.cluster)
+                return await want(
+                    address, shape.shards, shape.replicas, self.reporter, self.stop, dry_run=False
+                )
+            case Follow():
+                return await self._follow("start", FollowOptions(no_wait=True)) or await self._await_copy()
+            case Switch():
+                options = FollowOptions(sample=SAMPLE_KEYS, source_stops=bool(self.file.source_host))
+                return await self._await_copy() or await self._follow("finish", options)
+            case StopSource(host):
+                await self._stop_source(host)
+        return 0
+
+    async def _on(self, host: str, script: str, *words: str, wheel: Path | None = None) -> list[str]:
+        ssh = Ssh(self.file.ssh_user, self.file.variables)
+        try:
+            return await ssh.run(self.file.directory / host, script, *words, wheel=wheel)
+        except Failed as error:
+            raise Failed(f"{host}: {error}") from None
+
+    async def _provision(self, host: str) -> None:
+        self.reporter.progress(f"provisioning {host}")
+        await self._on(host, "provision.sh", "install", wheel=self.file.wheel)
+        is_late = host == self.file.source_host and host not in self.file.layout.voting_hosts
+        if not self.has_slots and not is_late:  # forming waits for them
+            return
+
+        addresses = [each.address for each in self.file.members if each.host == host]
+        deadline_s = trio.current_time() + HEALTHY_S
+        while outside := [at for at, view in (await observe_all(addresses)).items() if not _has_joined(view)]:
+            if trio.current_time() > deadline_s:
+                raise Failed(
+                    f"{outside[0]} has not joined the cluster: open the ports between the hosts for TCP and"
+                    " UDP (docs/operate/several-machines.md), or see journalctl -u 'grapevine*' there"
+                )
+            self.reporter.progress(f"waiting for {outside[0]} to join")
+            await trio.sleep(POLL_S)
+
+    async def _restart(self) -> int:
+        folders = host_folders(self.file.directory)
+        hosts, _ = await look_at_hosts(self.file, {name: folders[name] for name in self.file.layout.hosts})
+        stale = {(name, each.name) for name, host in hosts.items() for each in host.units if each.is_stale}
+        only = [each.own_address for each in self.file.members if (each.host, each.unit) in stale]
+        if not only:
+            return 0
+
+        self.reporter.progress("waiting until the cluster is healthy")
+        await wait_healthy([each.own_address for each in self.file.members if each.is_on_voting_host])
+        address = await member_of(self.cluster)
+        return await restart_remote(
+            address, (), self.reporter, self.stop, force=False, dry_run=False, only=only
+        )
+
+    async def _remove(self, name: str, nodes: tuple[Address, ...]) -> int:
+        shape = self.file.shape
+        return await remove(
+            await member_of(self.cluster), name, self.reporter, self.stop, shards=shape.shards,
+            replicas=shape.replicas, dry_run=False, nodes=nodes,
+        )  # fmt: skip
+
+    async def _forget_routers(self) -> None:
+        deadline_s = trio.current_time() + HEALTHY_S
+        while not self.stop.is_set():
+            try:
+                address = await member_of(self.cluster)
+                return await settle_routers(address, self.file.layout.routers, self.reporter, dry_run=False)
+            except NotYet:
+                if trio.current_time() > deadline_s:
+                    raise
+            self.reporter.progress("waiting for the members to notice the stopped routers")
+            await trio.sleep(POLL_S)
+        raise Interrupted
+
+    async def _follow(self, action: str, options: FollowOptions) -> int:
+        source = self.source
+        assert source is not None
+        cluster = replace(self.cluster, seeds=(await member_of(self.cluster),))
+        return await FollowAction(action, cluster, lambda _: source, None, options, self.reporter).run(
+            self.stop
+        )
+
+    async def _await_copy(self) -> int:
+        return 0 if await await_copy(self.cluster, self.reporter, self.stop) else 130
+
+    async def _stop_source(self, host: str) -> None:
+        source = self.source
+        assert source is not None
+        found = await survey(source, ascend=False)
+        await _hasten_stop(found)
+
+        lines = await self._on(host, "stop_source.sh", str(found.primaries[0].pid))
+        if not any(line.startswith("stopped ") for line in lines):
+            with suppress(Refused):  # it exits without a reply, and the wait below tells whether it has
+                await source.call(source.seeds[0], "SHUTDOWN", "NOSAVE")
+            self.reporter.warn(
+                f"the source has no systemd service of its own: see that nothing on {host} starts it again"
+            )
+
+        routers = [each.own_address for each in self.file.members if each.host == host and each.local_port]
+        deadline_s = trio.current_time() + HEALTHY_S
+        while not all(map(_serves_applications, (await observe_all(routers)).values())):
+            if trio.current_time() > deadline_s:
+                raise Failed(
+                    f"the router on {host} has not got the applications' port: stop the source there"
+                )
+            await trio.sleep(POLL_S)
+        self.reporter.note(f"the applications on {host} now use the cluster")
+
+
+async def _hasten_stop(source: Layout) -> None:
+    """Writers wait for the port. Redis would first save, and a drop-in wait for their held writes."""
+    with source.side.entered(), suppress(Refused):  # it may hide CONFIG, and then only takes longer
+        if not source.is_grapevine:
+            await config_set(source.side.seeds[0], [("save", "")])
+        for router in source.primaries[0].routers:
+            await set_at_process(router, [("shutdown-timeout", "0")])
+
+
+def _has_joined(view: NodeView | str) -> bool:
+    return is_loading(view) or (isinstance(view, NodeView) and bool(view.ranges))
+
+
+def _serves_applications(view: NodeView | str) -> bool:
+    return isinstance(view, NodeView) and not view.info.get("grapevine_local_taken")

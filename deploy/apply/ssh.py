@@ -1,0 +1,101 @@
+"""Runs this package's scripts on a host, as root, over the user's own `ssh`.
+
+Each call brings its files along, and leaves none behind. A lock on the host keeps it from meeting the script
+of an earlier run, which goes on when its `grapevine apply` is killed.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import shlex
+import tarfile
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from client.errors import Failed
+from deploy.apply.host_files import TEMPLATES
+from deploy.local.spawn import describe_exit
+
+SCRIPTS: Final = ("provision.sh", "installed.sh", "stop_source.sh")
+# Without BatchMode, the questions of several hosts would meet in one terminal.
+OPTIONS: Final = ("BatchMode=yes", "ConnectTimeout=10", "ServerAliveInterval=5", "ServerAliveCountMax=6")
+SSH_FAILED: Final = 255
+_IS_OFF: Final = re.compile("timed out|No route to host|Host is down|Network is unreachable")
+_REMOTE: Final = (
+    'place=$(mktemp -d) && trap \'rm -rf "$place"\' EXIT && cd "$place" && tar -xm --no-same-owner &&'
+    ' flock /run/grapevine-apply.lock "$@"'
+)
+_AS_ROOT: Final = 'if [ "$(id -u)" = 0 ]; then exec "$@"; else exec sudo -n "$@"; fi'
+
+
+class Unreachable(Failed):
+    """`ssh` has not logged in. `is_off`: the host has not even answered."""
+
+    def __init__(self, login: str, reason: str) -> None:
+        self.is_off = _IS_OFF.search(reason) is not None
+        remedy = "Start it" if self.is_off else f"Make `ssh {login}` work without a question"
+        super().__init__(f"ssh cannot log in ({reason}). {remedy}")
+
+
+@dataclass(frozen=True, slots=True)
+class Ssh:
+    """`user`: '' leaves it to the configuration of ssh. `variables`: the environment of the scripts."""
+
+    user: str
+    variables: Mapping[str, str]
+
+    async def run(self, folder: Path, script: str, *words: str, wheel: Path | None = None) -> list[str]:
+        """Returns the lines of the script's output.
+
+        Args:
+            folder: has the host's name and its files.
+        Raises:
+            Unreachable, Failed: the text does not name the host.
+        """
+        login = f"{self.user}@{folder.name}" if self.user else folder.name
+        variables = [f"{name}={value}" for name, value in self.variables.items() if value]
+        remote = [
+            "sh",
+            "-c",
+            _AS_ROOT,
+            "-",
+            "sh",
+            "-c",
+            _REMOTE,
+            "-",
+            "env",
+            *variables,
+            "sh",
+            script,
+            *words,
+        ]
+        command = ["ssh", "-T", *(f"-o{each}" for each in OPTIONS), "--", login, shlex.join(remote)]
+        try:
+            # In a session of its own, Ctrl-C does not end it in the middle of a step.
+            done = await trio.run_process(
+                command, stdin=_packed(folder, wheel), capture_stdout=True, capture_stderr=True, check=False,
+                start_new_session=True,
+            )  # fmt: skip
+        except FileNotFoundError as error:
+            raise Failed(f"{error.filename}: {error.strerror}") from None
+
+        errors = done.stderr.decode(errors="replace").strip()
+        if done.returncode == SSH_FAILED:
+            raise Unreachable(login, errors.rpartition("\n")[2].removeprefix("ssh: ").rstrip("."))
+        if done.returncode:
+            raise Failed(errors or f"{script} {describe_exit(done.returncode)}")
+        return done.stdout.decode(errors="replace").splitlines()
+
+
+def _packed(folder: Path, wheel: Path | None) -> bytes:
+    files = [*folder.iterdir(), *(Path(__file__).with_name(each) for each in SCRIPTS), *TEMPLATES.values()]
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w", dereference=True) as archive:
+        for each in (*files, *filter(None, [wheel])):
+            archive.add(each, each.name)
+    return packed.getvalue()

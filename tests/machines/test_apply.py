@@ -1,0 +1,215 @@
+"""`grapevine apply` over a real sshd, on machines with systemd, while Celery and a plain client work."""
+
+import json
+import shutil
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from itertools import count
+from random import Random
+
+import pytest
+
+from chaos.hosts import HUB
+from tests.machines.machine import COPY_REDIS_UNIT, REDIS_UNIT, ROOT, STAND_IN
+from tests.machines.recipes import blocks, cluster_file
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.machines
+
+PASSWORD = "OLD-PASSWORD"
+LOCAL_URL = f"redis://:{PASSWORD}@127.0.0.1:6379"
+PAUSE_S = 2
+APPLY = "grapevine apply cluster.toml --yes"
+THREE = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+needs_units = pytest.mark.skipif(
+    STAND_IN or not REDIS_UNIT.exists(), reason="needs systemd and Debian's Redis"
+)
+
+
+@contextmanager
+def applications(station):
+    """They run on 10.0.0.4. Yields a check that nothing is lost, and that no write has waited long."""
+    with ExitStack() as stack:
+        station.namespace = 4
+        asks = [
+            stack.enter_context(station.application(LOCAL_URL, program))
+            for program in ("application.py", "task_queue.py")
+        ]
+        station.namespace = HUB
+        checks = count(1)
+
+        def check(pause_s=PAUSE_S):
+            reports = [ask() for ask in asks]
+            assert [each["lost"] for each in reports] == [0, 0]
+            assert reports[1]["dropped"] <= next(checks)  # each change closes the worker's connection once
+            assert reports[0]["pauses_s"]["producer"] < pause_s
+
+        yield check
+
+
+def on_old_host(station, script):
+    return station.run(f"ssh 10.0.0.4 REDISCLI_AUTH={PASSWORD} sh -e <<'END'\n{script}\nEND")
+
+
+def start_redis(station, more=""):
+    on_old_host(
+        station,
+        f"{COPY_REDIS_UNIT}\n"
+        f"printf 'requirepass {PASSWORD}\\n{more}\\n' >>/etc/redis/redis.conf\n"
+        "systemctl enable --now redis-server\n"
+        """redis-cli -n 3 eval "for i = 1, 30000 do redis.call('set', i, i) end" 0""",
+    )
+
+
+def members(station):
+    status = json.loads(station.run("grapevine status --json", quiet=True))
+    return sorted(each["address"] for each in status["members"])
+
+
+def is_settled(station):
+    return "nothing to do" in station.run(f"{APPLY} --dry-run", quiet=True)
+
+
+@needs_units
+def test_from_one_redis_to_a_larger_cluster(site):
+    """The four tasks whose figures the manual gives."""
+    station, _ = site
+    start_redis(station, "bind 127.0.0.1 10.0.0.4")
+    (station.home / "password").write_text(PASSWORD)
+    station.describe(cluster_file("three-machines", "Copy"))
+
+    with applications(station) as check:
+        assert "1. provision 10.0.0.1" in station.run(f"{APPLY} --dry-run")
+        assert not (station.home / "cluster").exists()
+        station.run(*blocks("three-machines", "Copy"))
+        station.run(*blocks("three-machines", "Switch", {"--switch": "--switch --yes"}))
+        check()
+        left = on_old_host(station, "redis-cli -n 3 dbsize; systemctl is-enabled redis-server || true")
+        assert left.split() == ["30000", "disabled"]
+        assert is_settled(station)
+
+        station.describe(shards=2)
+        assert "restart" not in station.run(APPLY)
+        check()
+
+        station.describe(cluster_file("several-machines", "Metrics"))
+        station.run(APPLY)
+        check()
+        ((targets,),) = (
+            each.values() for each in json.loads((station.home / "cluster.targets.json").read_text())
+        )
+        assert len(targets) == len(members(station)) == 10
+        for each in targets:
+            code = f"import urllib.request as web; print(web.urlopen('http://{each}/metrics').read())"
+            assert "redis_instance_info" in station.run(f'python -c "{code}"', quiet=True)
+
+        before = station.run("ssh 10.0.0.2 readlink /opt/grapevine").strip()
+        station.rebuild_wheel()
+        assert "all 10 processes have restarted" in station.run(APPLY)
+        check()
+        running = station.run("ssh 10.0.0.2 ps -e -o args", quiet=True)
+        assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
+        assert is_settled(station)
+
+
+@needs_units
+def test_it_is_killed_at_each_step(site):
+    station, _ = site
+    some_s = partial(Random(1).uniform, 0, 1.5)
+    start_redis(station, "bind 127.0.0.1 10.0.0.4")
+    (station.home / "password").write_text(PASSWORD)
+    station.describe(cluster_file("several-machines", "A router beside each application"))
+    station.describe(source="redis://10.0.0.4:6379", router_port=6380)
+
+    with applications(station) as check:
+        assert station.apply_with_kills(APPLY, some_s) == 5
+        check()
+        assert station.apply_with_kills(f"{APPLY} --switch", lambda: 0) == 3
+        check(pause_s=30)  # the writers wait for the next run
+        station.describe(source=None)
+
+        # A parameter, a further node on each machine, and a new machine in place of the witness.
+        station.describe(
+            machines=["10.0.0.1", "10.0.0.2", "10.0.0.5"], witnesses=None, shards=2, parameters={"hz": 7}
+        )
+        assert station.apply_with_kills(APPLY, some_s) >= 7
+        check()
+        assert len(members(station)) == 10
+        assert "gossip.keys" not in station.run("ssh 10.0.0.3 ls /etc/grapevine")
+
+        station.describe(shards=1)
+        assert station.apply_with_kills(APPLY, some_s) >= 3
+        check()
+        assert members(station) == [
+            "10.0.0.1:6380", "10.0.0.1:7000", "10.0.0.2:6380", "10.0.0.2:7000", "10.0.0.4:6380",
+            "10.0.0.5:6380", "10.0.0.5:7000",
+        ]  # fmt: skip
+    assert is_settled(station)
+
+
+@needs_units
+def test_from_a_drop_in_under_its_unit(site):
+    station, hosts = site
+    start_redis(station)
+    shutil.copy(ROOT / "deploy/grapevine-drop-in.service", hosts[4].root / "root")
+    on_old_host(
+        station,
+        "python3.15 -m venv /opt/grapevine && /opt/grapevine/bin/pip install -q /wheels/dist/*\n"
+        "cp grapevine-drop-in.service /etc/systemd/system/\n"
+        "systemctl disable --now redis-server && systemctl enable --now grapevine-drop-in",
+    )
+    (station.home / "password").write_text(PASSWORD)
+    station.describe(cluster_file("three-machines", "Copy"))
+    assert "must listen at an address that the machines reach" in station.run(APPLY, check=False)
+
+    def as_on_the_page(block):
+        return on_old_host(station, f"export PATH=/opt/grapevine/bin:$PATH\n{block}")
+
+    with applications(station) as check:
+        as_on_the_page(*blocks("three-machines", "Prepare"))
+        check(pause_s=10)
+        assert "10.0.0.4:6379: Grapevine" in station.run(APPLY)
+        station.run(f"{APPLY} --switch")
+        check()
+        assert on_old_host(station, "redis-cli -n 3 dbsize; pgrep --uid redis || true") == "30000\n"
+        assert is_settled(station)
+
+
+def test_what_cannot_work_is_refused_before_any_change(site):
+    station, hosts = site
+
+    def refusal(**keys):
+        kept = (station.home / "cluster.toml").read_text()
+        station.describe(**keys)
+        text = station.run(f"{APPLY} || echo status $?")
+        (station.home / "cluster.toml").write_text(kept)
+        assert text.endswith("nothing was changed\nstatus 1\n")
+        return text
+
+    station.describe(machines=THREE, shards=1, replicas=2, wheel="dist/*.whl")
+    assert "10.0.0.9: ssh cannot log in" in refusal(machines=[*THREE, "10.0.0.9"])
+    assert "Permission denied" in refusal(ssh_user="nosuch")
+    assert "python2 is missing" in refusal(python="python2")
+    assert not (station.home / "cluster").exists()
+    assert not (hosts[1].root / "etc/grapevine").exists()
+
+    station.describe(parameters={"timeout": 300})
+    station.run(APPLY)
+    assert "cannot change" in refusal(router_port=6380)
+    assert "would hide keys" in refusal(drop_in=True)
+    assert "would cost the majority" in refusal(machines=THREE[:2], replicas=1)
+    assert "could not find the cluster" in refusal(machines=["10.0.0.4"], witnesses=THREE[1:], replicas=0)
+
+    station.run("grapevine config set timeout 5")
+    assert "grapevine config reset --file cluster.toml timeout" in refusal()
+    station.run("grapevine config reset timeout; mv cluster lost")
+    assert "belongs to another cluster" in refusal()
+    station.run("mv lost cluster")
+    assert is_settled(station)
+
+    for number in (2, 3):
+        hosts[number].power_off()
+    assert "take it out of the file" in refusal()
+    wait_until(lambda: "no majority" in station.run("grapevine status", check=False, quiet=True), within_s=90)
+    assert "grapevine recover" in refusal(machines=["10.0.0.1", "10.0.0.4", "10.0.0.5"])
+    assert not (hosts[4].root / "etc/grapevine").exists()
