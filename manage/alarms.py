@@ -8,6 +8,7 @@ from typing import Any, Final, Literal
 
 type AlarmState = Literal["OK", "ALARM", "INSUFFICIENT_DATA"]
 
+SPARE_PERIODS: Final = 2  # older datapoints stand in for missing ones
 COMPARISONS: Final[Mapping[str, tuple[Callable[[float, float], bool], str]]] = {
     "GreaterThanThreshold": (operator.gt, "greater than"),
     "GreaterThanOrEqualToThreshold": (operator.ge, "greater than or equal to"),
@@ -53,24 +54,33 @@ def by_period(
     return {beginning: statistic(name, values) for beginning, values in sorted(found.items())}
 
 
-def judge(wanted: Mapping[str, Any], known: Sequence[float]) -> tuple[AlarmState, str]:
-    """Returns an alarm's state and the reason for it.
+def judge(wanted: Mapping[str, Any], datapoints: Mapping[int, float]) -> tuple[AlarmState, str] | None:
+    """Returns an alarm's state and the reason for it, or None if it keeps its state.
+
+    It follows the tables of "How alarm state is evaluated when data is missing" in CloudWatch's user guide.
 
     Args:
         wanted: the arguments of PutMetricAlarm.
-        known: the datapoints of the evaluated periods that have one, the newest last.
+        datapoints: by their age, from 1 for the last period up to EvaluationPeriods + SPARE_PERIODS.
     """
     compare, words = COMPARISONS[wanted["ComparisonOperator"]]
     threshold, periods = wanted["Threshold"], wanted["EvaluationPeriods"]
     missing = wanted.get("TreatMissingData", "missing")
     needed = wanted.get("DatapointsToAlarm") or periods
-    breaching = sum(compare(value, threshold) for value in known)
-    if missing == "breaching":
-        breaching += periods - len(known)
-    datapoints = ", ".join(f"{value:.6g}" for value in known) or "none"
-    reason = f"Threshold Crossed: {breaching} of the last {periods} datapoints [{datapoints}]"
-    if breaching >= needed:
-        return "ALARM", f"{reason} were {words} the threshold ({threshold})."
-    if not known and missing in ("missing", "ignore"):
+    ages = sorted(datapoints)[:periods]
+    breaching = sum(compare(datapoints[age], threshold) for age in ages)
+
+    # Too few datapoints, which all breach, and no good one has followed in time.
+    is_overdue = 0 < breaching == len(ages) < needed <= ages[-1]
+    if missing == "ignore" and (is_overdue or not ages):
+        return None
+    if missing == "missing" and not ages:
         return "INSUFFICIENT_DATA", "Insufficient Data: no datapoints were received."
+    if missing == "breaching":
+        breaching += periods - len(ages)
+
+    values = ", ".join(f"{datapoints[age]:.6g}" for age in ages) or "none"
+    reason = f"Threshold Crossed: {breaching} of the last {periods} datapoints [{values}]"
+    if breaching >= needed or (missing == "missing" and is_overdue):
+        return "ALARM", f"{reason} were {words} the threshold ({threshold})."
     return "OK", f"{reason} were {words} the threshold ({threshold}), fewer than {needed}."

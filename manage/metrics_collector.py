@@ -16,7 +16,7 @@ from client.tls import speak_tls_in_task
 from client.topology import Address, BadView, parse_info
 from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.record import RecordError, read_record
-from manage.alarms import by_period, judge
+from manage.alarms import SPARE_PERIODS, by_period, judge
 from manage.catalogue import GIB
 from manage.cloudwatch_metrics import NAMESPACE, node_metrics
 from manage.group_reconciler import GroupReconciler
@@ -155,9 +155,8 @@ def ring(request: Request) -> None:
         if wanted["Namespace"] != NAMESPACE:
             continue
         period_s, count = wanted["Period"], wanted["EvaluationPeriods"]
-        start_s = end_s - count * period_s
+        start_s = end_s - (count + SPARE_PERIODS) * period_s
         points = samples_of(request, wanted, max(0, start_s), end_s)
         found = by_period(points, start_s, period_s, wanted.get("ExtendedStatistic") or wanted["Statistic"])
-        state, reason = judge(wanted, list(found.values()))
-        if wanted.get("TreatMissingData") != "ignore" or found:
-            change_state(request, alarm, state, reason)
+        if verdict := judge(wanted, {(end_s - at_s) // period_s: value for at_s, value in found.items()}):
+            change_state(request, alarm, *verdict)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any, Final
 
+from manage.alarm_message import ACTIONS, alarm_message
 from manage.alarms import COMPARISONS, by_period, statistic
 from manage.cloudwatch_metrics import NAMESPACE, TIER_MARK, unit_of
 from manage.metrics_store import PERIOD_S
@@ -17,10 +18,14 @@ from manage.wire.model import Values
 
 HISTORY_MAX: Final = 2_000
 POINTS_MAX: Final = 1_440
+DAY_S: Final = 86_400
+_ROUNDINGS_S: Final = ((63 * DAY_S, 3_600), (15 * DAY_S, 300))  # of a StartTime that is older than this
+_DIMENSIONS: Final = frozenset({"CacheClusterId", "CacheNodeId", "Tier"})
+_TREATMENTS: Final = ("breaching", "notBreaching", "ignore", "missing")
 _KEPT: Final = (
     "AlarmDescription", "ActionsEnabled", "OKActions", "AlarmActions", "InsufficientDataActions",
     "MetricName", "Namespace", "Statistic", "ExtendedStatistic", "Dimensions", "Period", "Unit",
-    "EvaluationPeriods",     "DatapointsToAlarm", "Threshold", "ComparisonOperator", "TreatMissingData",
+    "EvaluationPeriods", "DatapointsToAlarm", "Threshold", "ComparisonOperator", "TreatMissingData",
     "EvaluateLowSampleCountPercentile",
 )  # fmt: skip
 
@@ -28,11 +33,18 @@ _KEPT: Final = (
 def samples_of(
     request: Request, metric: Mapping[str, Any], start_s: float, end_s: float
 ) -> Iterator[tuple[int, float]]:
-    """The samples that a MetricName and its Dimensions select, as `MetricsStore.read` gives them."""
-    named = {each["Name"]: each["Value"] for each in metric.get("Dimensions") or ()}
+    """The samples that a MetricName, its Dimensions and a Unit select, as `MetricsStore.read` gives them."""
+    named = _dimensions_of(metric)
+    if not _DIMENSIONS.issuperset(named) or metric.get("Unit") not in (None, unit_of(metric["MetricName"])):
+        return iter(())
+
     name = metric["MetricName"] + (TIER_MARK + named["Tier"] if "Tier" in named else "")
     cluster, node = named.get("CacheClusterId", ""), named.get("CacheNodeId", "")
     return request.reconciler.samples.read(cluster, name, start_s, end_s, node)
+
+
+def _dimensions_of(metric: Mapping[str, Any]) -> dict[str, str]:
+    return {each["Name"]: each["Value"] for each in metric.get("Dimensions") or ()}
 
 
 def _check_period(period_s: int) -> None:
@@ -47,18 +59,20 @@ def _points(
     _check_period(period_s)
     if end <= start:
         raise bad_value("EndTime must come after StartTime")
-    first = int(start.timestamp() // period_s * period_s)
+    age_s = request.now_s - start.timestamp()
+    step_s = next((step_s for older_s, step_s in _ROUNDINGS_S if age_s > older_s), PERIOD_S)
+    first = int(start.timestamp() // step_s * step_s)
     if metric.get("Namespace") != NAMESPACE:
         return [], first
-    if "MetricName" not in metric:
+    if not metric.get("MetricName"):
         raise bad_value("a Metric needs a MetricName")
     return list(samples_of(request, metric, first, end.timestamp())), first
 
 
 def get_statistics(request: Request) -> Values:
     names = [*request.list("Statistics"), *request.list("ExtendedStatistics")]
-    if not names:
-        raise bad_combination("specify Statistics or ExtendedStatistics")
+    if bool(request.list("Statistics")) == bool(request.list("ExtendedStatistics")):
+        raise bad_combination("specify either Statistics or ExtendedStatistics")
     period_s = request.number("Period", PERIOD_S)
     start, end = request.arguments["StartTime"], request.arguments["EndTime"]
     points, first = _points(request, request.arguments, start, end, period_s)
@@ -94,7 +108,9 @@ def get_data(request: Request) -> Values:
         if not query.get("ReturnData", True):
             continue
         asked = query["MetricStat"]
-        points, first = _points(request, asked["Metric"], start, end, asked["Period"])
+        metric = {name: asked["Metric"].get(name) for name in ("Namespace", "MetricName", "Dimensions")}
+        metric["Unit"] = asked.get("Unit")
+        points, first = _points(request, metric, start, end, asked["Period"])
         found = list(_by_period(points, first, asked["Period"], asked["Stat"]).items())
         if request.text("ScanBy", "TimestampDescending") == "TimestampDescending":
             found.reverse()
@@ -138,6 +154,10 @@ def put_alarm(request: Request) -> None:
         raise Fault("MissingRequiredParameterException", f"an alarm needs {', '.join(sorted(missing))}")
     if not wanted.get("Statistic") and not wanted.get("ExtendedStatistic"):
         raise Fault("MissingRequiredParameterException", "an alarm needs a Statistic or an ExtendedStatistic")
+    if "Statistic" in wanted and "ExtendedStatistic" in wanted:
+        raise bad_combination("specify either Statistic or ExtendedStatistic")
+    if wanted.get("TreatMissingData", "missing") not in _TREATMENTS:
+        raise bad_value(f"TreatMissingData is one of {', '.join(_TREATMENTS)}")
     if wanted["ComparisonOperator"] not in COMPARISONS:
         raise bad_value(f"ComparisonOperator {wanted['ComparisonOperator']} needs anomaly detection")
     _check_period(wanted["Period"])
@@ -151,7 +171,8 @@ def put_alarm(request: Request) -> None:
     if before is not None:
         alarm.state, alarm.reason, alarm.changed_s = before.state, before.reason, before.changed_s
     request.state.alarms[name] = alarm
-    request.tag("alarm", name)
+    if request.list("Tags") and before is None:  # an update ignores them
+        request.tag("alarm", name)
     _note(request, name, "ConfigurationUpdate", f'Alarm "{name}" {"updated" if before else "created"}')
 
 
@@ -170,6 +191,7 @@ def _describe(request: Request, alarm: MetricAlarm) -> Values:
         "StateReason": alarm.reason,
         "StateUpdatedTimestamp": moment(alarm.changed_s),
         "StateTransitionedTimestamp": moment(alarm.changed_s),
+        **{name: [] for name in (*ACTIONS.values(), "Dimensions")},
         **alarm.wanted,
     }
 
@@ -188,40 +210,52 @@ def _tagged(request: Request) -> str:
 def describe_alarms(request: Request) -> Values:
     names, prefix = request.list("AlarmNames"), request.text("AlarmNamePrefix")
     state, action = request.text("StateValue"), request.text("ActionPrefix")
+    if names and prefix:
+        raise bad_combination("specify either AlarmNames or AlarmNamePrefix")
+
     found = [
         alarm
-        for alarm in request.state.alarms.values()
+        for _, alarm in sorted(request.state.alarms.items())
         if _wants_metric_alarms(request)
         and (not names or alarm.name in names)
         and alarm.name.startswith(prefix)
         and state in ("", alarm.state)
-        and (not action or any(each.startswith(action) for each in alarm.wanted.get("AlarmActions", ())))
+        and (not action or any(each.startswith(action) for each in _actions_of(alarm)))
     ]
     return {"MetricAlarms": [_describe(request, each) for each in found], "CompositeAlarms": []}
 
 
+def _actions_of(alarm: MetricAlarm) -> list[str]:
+    return [arn for name in ACTIONS.values() for arn in alarm.wanted.get(name, ())]
+
+
 def describe_for_metric(request: Request) -> Values:
     wanted = {key: request.arguments[key] for key in _KEPT if key in request.arguments}
-    found = [each for each in request.state.alarms.values() if wanted.items() <= each.wanted.items()]
+    wanted.pop("Dimensions", None)
+    found = [
+        alarm
+        for _, alarm in sorted(request.state.alarms.items())
+        if wanted.items() <= alarm.wanted.items()
+        and _dimensions_of(alarm.wanted) == _dimensions_of(request.arguments)
+    ]
     return {"MetricAlarms": [_describe(request, each) for each in found]}
 
 
-def _named(request: Request, name: str) -> MetricAlarm:
-    if name not in request.state.alarms:
-        raise Fault("ResourceNotFound", f"there is no alarm {name}")
-    return request.state.alarms[name]
+def _known_names(request: Request) -> list[str]:
+    """An operation on several alarms passes over those that do not exist."""
+    return [name for name in dict.fromkeys(request.list("AlarmNames")) if name in request.state.alarms]
 
 
 def delete_alarms(request: Request) -> None:
-    for name in request.list("AlarmNames"):
-        _named(request, name)
-    for name in request.list("AlarmNames"):
-        request.state.alarms.pop(name, None)
+    for name in _known_names(request):
+        del request.state.alarms[name]
         request.state.tags.pop(f"alarm:{name}", None)
+        _note(request, name, "ConfigurationUpdate", f'Alarm "{name}" deleted')
 
 
 def set_state(request: Request) -> None:
-    alarm = _named(request, request.text("AlarmName"))
+    if (alarm := request.state.alarms.get(request.text("AlarmName"))) is None:
+        raise Fault("ResourceNotFound", f"there is no alarm {request.text('AlarmName')}")
     change_state(request, alarm, request.text("StateValue"), request.text("StateReason"))
 
 
@@ -234,26 +268,17 @@ def change_state(request: Request, alarm: MetricAlarm, state: Any, reason: str) 
     _note(request, alarm.name, "StateUpdate", summary)
     if not alarm.wanted["ActionsEnabled"]:
         return
-    key = {"ALARM": "AlarmActions", "OK": "OKActions"}.get(state, "InsufficientDataActions")
-    message = {
-        "AlarmName": alarm.name,
-        "AlarmDescription": alarm.wanted.get("AlarmDescription"),
-        "NewStateValue": state,
-        "NewStateReason": reason,
-        "StateChangeTime": datetime.fromtimestamp(request.now_s, UTC).isoformat(),
-        "Region": request.reconciler.settings.region,
-        "AlarmArn": request.arn("alarm", alarm.name, "cloudwatch"),
-        "OldStateValue": before,
-        "Trigger": {name: value for name, value in alarm.wanted.items() if not name.endswith("Actions")},
-    }
-    for arn in alarm.wanted.get(key, ()):
-        publish(request.state, request.now_s, arn, f"{state}: {alarm.name!r} in {message['Region']}", message)
+
+    own_arn = request.arn("alarm", alarm.name, "cloudwatch")
+    subject, message = alarm_message(alarm, before, own_arn, request.reconciler.settings.region)
+    for arn in alarm.wanted.get(ACTIONS[state], ()):
+        publish(request.state, request.now_s, arn, subject, message)
         _note(request, alarm.name, "Action", f"Successfully executed action {arn}")
 
 
 def switch_actions(request: Request, *, enabled: bool) -> None:
-    for name in request.list("AlarmNames"):
-        _named(request, name).wanted["ActionsEnabled"] = enabled
+    for name in _known_names(request):
+        request.state.alarms[name].wanted["ActionsEnabled"] = enabled
 
 
 def describe_history(request: Request) -> Values:

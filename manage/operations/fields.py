@@ -60,7 +60,6 @@ WITHOUT_EFFECT: Final = {
         " *.IncludeNotScaledActivities *.ReturnSubscriptionArn *.RecentlyActive *.MaxDatapoints"
         " *.LabelOptions *.MetricDataQueries.Period *.NextPageToken"
     ),
-    "each metric has one unit": "GetMetric*.Unit PutMetricAlarm.Unit",
     "an alarm computes a percentile from the available samples": "*.EvaluateLowSampleCountPercentile",
     "a reset needs the name only": "ResetCacheParameterGroup.*.ParameterValue",
     "only StateReason is kept": "*.StateReasonData",

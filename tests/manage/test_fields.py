@@ -73,6 +73,7 @@ BASES = {
     "GetMetricData": {"MetricDataQueries": [{"Id": "a", "MetricStat": STATISTIC}]},
     "PutMetricAlarm": {
         **METRIC, "Period": 60, "Threshold": 1, "Statistic": "Sum", "ComparisonOperator": "LessThanThreshold",
+        "AlarmName": "new",
     },
     "Subscribe": {"Endpoint": VALUES["Endpoint"]},
     "Publish": {"TargetArn": TOPIC},
@@ -128,7 +129,7 @@ def furnished():
     make("CreateUser", UserId="old")
     make("CreateUserGroup", UserGroupId="old")
     make("CreateTopic", "sns", Name="topic")
-    make("PutMetricAlarm", "cloudwatch")
+    make("PutMetricAlarm", "cloudwatch", AlarmName="old")
     target = make("RegisterScalableTarget", "application-autoscaling", MinCapacity=1, MaxCapacity=2)
     make("PutScalingPolicy", "application-autoscaling")
     activity = ScalingActivity("1", VALUES["ResourceId"], NODE_GROUPS, "", "", 1.0, 2.0)

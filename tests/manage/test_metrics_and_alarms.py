@@ -93,23 +93,31 @@ ALARM = {"ComparisonOperator": "GreaterThanThreshold", "Threshold": 80.0}
 
 
 @pytest.mark.parametrize(
-    ("more", "periods", "state"),
+    ("needed", "datapoints", "states"),
     [
-        ({}, [90.0], "ALARM"),
-        ({}, [80.0], "OK"),
-        ({}, [90.0, 70.0], "OK"),
-        ({"DatapointsToAlarm": 1}, [90.0, 70.0], "ALARM"),
-        ({}, [None], "INSUFFICIENT_DATA"),
-        ({}, [90.0, None], "OK"),
-        ({"TreatMissingData": "breaching"}, [90.0, None], "ALARM"),
-        ({"TreatMissingData": "notBreaching"}, [None], "OK"),
+        (3, "0-X-X", "OK OK OK OK"),
+        (3, "0----", "OK OK OK OK"),
+        (3, "-----", "INSUFFICIENT_DATA kept ALARM OK"),
+        (3, "0XX-X", "ALARM ALARM ALARM ALARM"),
+        (3, "--X--", "ALARM kept ALARM OK"),
+        (3, "---X-", "OK OK ALARM OK"),
+        (2, "0-X-X", "ALARM ALARM ALARM ALARM"),
+        (2, "00X0X", "ALARM ALARM ALARM ALARM"),
+        (2, "0-X--", "OK OK ALARM OK"),
+        (2, "----0", "OK OK ALARM OK"),
+        (2, "---X-", "ALARM kept ALARM OK"),
+        (2, "XX0X0", "OK OK OK OK"),
     ],
 )
-def test_an_alarms_state_follows_its_datapoints(
-    more: dict[str, Any], periods: list[float | None], state: str
-) -> None:
-    known = [value for value in periods if value is not None]
-    assert judge(ALARM | more | {"EvaluationPeriods": len(periods)}, known)[0] == state
+def test_an_alarms_state_follows_its_datapoints(needed: int, datapoints: str, states: str) -> None:
+    """The cases of CloudWatch's user guide, the newest datapoint last. X breaches, and 0 is the threshold."""
+    by_age = {5 - at: {"X": 90.0, "0": 80.0}[mark] for at, mark in enumerate(datapoints) if mark != "-"}
+    wanted = ALARM | {"EvaluationPeriods": 3, "DatapointsToAlarm": needed}
+    verdicts = [
+        judge(wanted | {"TreatMissingData": treatment}, by_age)
+        for treatment in ("missing", "ignore", "breaching", "notBreaching")
+    ]
+    assert [each[0] if each else "kept" for each in verdicts] == states.split()
 
 
 def test_an_alarm_costs_only_as_much_as_its_datapoints() -> None:

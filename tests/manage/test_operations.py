@@ -256,7 +256,7 @@ def test_an_alarm_publishes_to_its_topic(prod: Driver) -> None:
     ring(Request(prod.reconciler, {}, prod.now_s))
     assert prod.reconciler.state.alarms["high-cpu"].state == "ALARM"
     (message,) = prod.reconciler.state.messages
-    assert (message.topic, message.subject) == ("alerts", "ALARM: 'high-cpu' in local")
+    assert (message.topic, message.subject) == ("alerts", 'ALARM: "high-cpu" in local')
 
 
 def test_a_cluster_of_memcached_has_several_nodes(driver: Driver) -> None:
