@@ -32,6 +32,7 @@ EXTRAS = {
     "node/backups/object_store.py": ("s3",),
     "node/engine/data/compressed_rdb.py": ("lz4",),
     "deploy/kubernetes/kubeconfig.py": ("kubernetes",),
+    "deploy/kubernetes/kubeconfig_files.py": ("kubernetes",),
     "deploy/packaging/site.py": ("site",),
     "chaos/lifecycle/application": ("examples",),
     "bench/harness/celery_jobs.py": ("test",),

@@ -7,8 +7,10 @@ and the former, so they use no library.
 from __future__ import annotations
 
 import json
+import math
 import ssl
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -32,21 +34,19 @@ class Credentials:
     Attributes:
         server_name: the name that the server's certificate must have; '': the host of its URL.
         proxy: its URL; '': none; None: as the environment says.
+        expires_s: Unix time.
     """
 
     tls: ssl.SSLContext
-    token: str = field(default="", repr=False)
+    headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
     server_name: str = ""
     proxy: str | None = field(default="", repr=False)
+    expires_s: float = math.inf
 
     @property
     def extensions(self) -> dict[str, str]:
         """For a request of httpx."""
         return {"sni_hostname": self.server_name} if self.server_name else {}
-
-    @property
-    def headers(self) -> dict[str, str]:
-        return {"Authorization": f"Bearer {self.token}"} if self.token else {}
 
 
 class KubernetesClient(ABC):

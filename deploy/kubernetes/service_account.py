@@ -44,7 +44,8 @@ class ServiceAccount(KubernetesClient):
         # key identifiers, which the certificates of older clusters lack.
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.load_verify_locations(self._directory / "ca.crt")
-        return Credentials(tls, (self._directory / "token").read_text().strip())
+        token = (self._directory / "token").read_text().strip()
+        return Credentials(tls, [("Authorization", f"Bearer {token}")])
 
     def _exchange(
         self, credentials: Credentials, method: str, path: str, text: str | None, content_type: str
@@ -53,7 +54,9 @@ class ServiceAccount(KubernetesClient):
         connection = http.client.HTTPSConnection(place, timeout=ATTEMPT_S, context=credentials.tls)
         try:
             with closing(connection):
-                connection.request(method, path, text, {**credentials.headers, "Content-Type": content_type})
+                connection.request(
+                    method, path, text, dict([*credentials.headers, ("Content-Type", content_type)])
+                )
                 with connection.getresponse() as response:
                     retry_after = response.getheader("Retry-After", "")
                     return Response(response.status, response.reason, retry_after, response.read())

@@ -25,7 +25,8 @@ from client.tls import take_detour
 from client.topology import Address, BadView
 from deploy.backups.backup_files import files_with, find_source
 from deploy.backups.restore import fill
-from deploy.kubernetes.kubeconfig import Kubeconfig, kubeconfig_files
+from deploy.kubernetes.kubeconfig import Kubeconfig
+from deploy.kubernetes.kubeconfig_files import kubeconfig_files
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.local.plan import MEMCACHED, ClusterPlan, memcached_nodes

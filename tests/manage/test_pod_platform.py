@@ -341,7 +341,7 @@ async def test_the_manager_stays_with_its_cluster_whatever_becomes_of_the_kubeco
     await space.start_manager()
 
 
-async def test_each_login_of_a_kubeconfig_works_and_leaves_no_key_on_disk(space, monkeypatch):
+async def test_each_login_of_a_kubeconfig_works_and_leaves_no_key_on_disk(space, monkeypatch, capfd):
     (space.directory / "tmp").mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(space.directory / "tmp"))
     certificate, key = [
@@ -353,7 +353,7 @@ async def test_each_login_of_a_kubeconfig_works_and_leaves_no_key_on_disk(space,
     await space.admin.create(path, {"metadata": {"name": "user"}, **subject, **role})
 
     def program(**status):
-        words = ["-Sc", f"print({json.dumps({'status': status})!r})"]
+        words = ["-Sc", f"print({json.dumps({'apiVersion': EXEC, 'status': status})!r})"]
         return {"exec": {"apiVersion": EXEC, "command": sys.executable, "args": words}}
 
     for name, text in (("user.crt", certificate), ("user.key", key)):
@@ -375,14 +375,15 @@ async def test_each_login_of_a_kubeconfig_works_and_leaves_no_key_on_disk(space,
     for user, why in (
         (
             {"exec": {"apiVersion": EXEC, "command": "sh", "args": ["-c", "echo expired >&2; exit 1"]}},
-            "expired",
+            "sh exits with 1",
         ),
-        ({"exec": {"command": "true"}}, "'apiVersion' is missing"),
+        ({"exec": {"command": "true"}}, "missing required field `apiVersion`"),
         ({"client-key-data": "a"}, "cannot use the kubeconfig"),
     ):
         space.write_kubeconfig(user=user)
         with pytest.raises(StartupError, match=why):
             await space.start_manager()
+    assert "expired" in capfd.readouterr().err
     for text in ("", "[]", "token: 'secret"):
         space.kubeconfig.write_text(text)
         with pytest.raises(StartupError, match="kubeconfig") as caught:
