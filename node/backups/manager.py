@@ -21,7 +21,8 @@ from node.backups.backup_commands import BackupCommands
 from node.backups.cluster_state import ClusterState
 from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
-from node.backups.present_keys import check_present, delete_databases, room_bytes, room_bytes_max
+from node.backups.old_keys import set_databases_aside
+from node.backups.present_keys import check_present, room_bytes, room_bytes_max
 from node.backups.restore import BadBackup, ShardRestore
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.backups.strays import stray_facts
@@ -311,15 +312,13 @@ class Backups:
         self._woken.set()
         log.info("a backup is being restored, from %s", session.address)
         if order.databases is None:
-            self._incoming = ShardRestore(self._engine, chosen, order, data.give_up_replaced)
             data.begin_restore()
         else:
-            self._incoming = ShardRestore(self._engine, chosen, order)
-            data.begin_restore(undo=partial(delete_databases, self._engine, order.databases))
-            if order.replaces:
-                delete_databases(self._engine, order.databases)
-                keyspace = self._engine.keyspace
-                data.give_up_replaced(keeps_others=any(map(keyspace.size, range(keyspace.shown_count))))
+            data.begin_restore(partial(set_databases_aside, self._engine, order.databases))
+        keyspace = self._engine.keyspace
+        keeps_others = any(map(keyspace.size, range(keyspace.shown_count)))
+        make_room = partial(data.give_up_replaced, keeps_others=keeps_others)
+        self._incoming = ShardRestore(self._engine, chosen, order, make_room)
         return status
 
     def announce(self, session: Session) -> Reply:

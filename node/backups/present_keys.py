@@ -1,14 +1,11 @@
-"""The keys that a node has before a restore: whether they are in its way, their size and their deletion."""
+"""The keys that a node has before a restore: whether they are in its way, and the room that they leave."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.databases import bytes_by_database, used_places
-from node.engine.data.database_layout import Place
-from node.engine.data.flushing import flush
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import library_codes
 
@@ -73,14 +70,3 @@ def room_bytes_max(engine: Engine, order: RestoreOrder) -> int:
     if memory_bytes >= 0 and keyspace.compressor is not None:
         return limit_for_loading(engine) * COMPRESSION_FACTOR_MAX
     return memory_bytes
-
-
-def delete_databases(engine: Engine, numbers: Iterable[int]) -> None:
-    """Deletes this node's keys of these databases. Neither replicas nor the AOF learn of it."""
-    keyspace, layout = engine.keyspace, engine.database_layout
-    for number in numbers:
-        place = Place(number, layout.is_whole(number))
-        if (place.whole or engine.cluster) and (scope := layout.scope_of(place)) is not None:
-            flush(keyspace, 0, scope)
-        else:
-            keyspace.clear(number)

@@ -286,22 +286,24 @@ class DataSet:
 
     # -- changes that the stream does not hold
 
-    def begin_restore(self, undo: Callable[[], None] | None = None) -> None:
+    def begin_restore(self, set_aside: Callable[[], Callable[[], None]] | None = None) -> None:
         """Prepares this primary for a restore. Until `end_restore` it serves no client.
 
         The stream and the AOF stay as they are, so a restore that fails leaves no trace. The AOF
         may be the very source of the restore.
 
         Args:
-            undo: deletes what is restored beside our data. Without it, all our data is set aside.
+            set_aside: hides the keys that are replaced, and returns the function that undoes the restore.
+                Without it, all our data is set aside.
         """
         keyspace = self._engine.keyspace
         self._guards_old_keys = any(map(keyspace.size, range(keyspace.shown_count)))
         self.happened(CopyEvent.RESTORE)
-        self._take_back, self._has_deleted = undo or shard_state.set_aside(self._engine), False
+        self._take_back = set_aside() if set_aside else shard_state.set_aside(self._engine)
+        self._has_deleted = False
         self._drop_replicas("this node's data is being restored from a backup")  # one may await a snapshot
 
-    def give_up_replaced(self, *, keeps_others: bool = False) -> None:
+    def give_up_replaced(self, *, keeps_others: bool) -> None:
         """The keys that the restore replaces stay deleted, even if it fails.
 
         Args:

@@ -154,14 +154,24 @@ cdef class Keyspace(Collections):
         return False
 
     cpdef int set_aside(self) except -1:
+        self.set_some_aside(range(self.database_count))
+        return 0
+
+    def set_some_aside(self, numbers):
         cdef int number
         require_open()
         if self._is_aside():
             raise RuntimeError("databases are set aside already")
-        for number in range(self.database_count):
+        for number in numbers:
+            self.check_database(number)
             self._move(number, self.database_count + number)
         self.changes += 1
-        return 0
+
+    def take_some_back(self, numbers):
+        cdef int number
+        for number in numbers:
+            self.clear(number)
+            self._move(self.database_count + number, number)
 
     cpdef int take_back(self) except -1:
         cdef int number

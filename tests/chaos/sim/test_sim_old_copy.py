@@ -90,7 +90,7 @@ def test_the_primary_dies_during_a_sync_through_a_file(
         return await read_some(file)
 
     monkeypatch.setattr(SyncFile, "read_some", read_slowly)
-    primary.replication.data.begin_restore(undo=lambda: None)
+    primary.replication.data.begin_restore(set_aside=lambda: lambda: None)
     primary.replication.data.end_restore(whole=True)  # the same keys, which only a full sync can follow
     process_of(shard.primary).settle()
     assert shard.within(5_000, lambda: node.replication.copy.state is state)
@@ -120,7 +120,7 @@ def test_a_primary_that_returns_with_more_outranks_the_kept_copy(monkeypatch: py
         return await write_some(file)
 
     monkeypatch.setattr(SyncFile, "write_some", write_slowly)
-    primary.replication.data.begin_restore(undo=lambda: None)
+    primary.replication.data.begin_restore(set_aside=lambda: lambda: None)
     primary.replication.data.end_restore(whole=True)  # only a full sync can follow
     write(shard.primary, new_key, VALUE)
     assert shard.within(5_000, lambda: node.replication.copy.state is CopyState.KEPT)

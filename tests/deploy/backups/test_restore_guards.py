@@ -181,7 +181,7 @@ async def test_a_start_replaces_nothing_with_a_file_that_is_cut_off(owner, tmp_p
     ("order", "step", "error", "text"),
     [
         (REPLACE, "_load", NotYet("lost"), "lost. Each shard has its old keys"),
-        (ONE_DATABASE, "_load", KeyboardInterrupt(), "interrupted. The chosen databases may be empty"),
+        (ONE_DATABASE, "_load", KeyboardInterrupt(), "interrupted. Each shard has its old keys"),
         (REPLACE, "_insist", Failed("lost"), "lost. Other shards may have their part already: run it again"),
     ],
 )

@@ -101,13 +101,48 @@ async def test_a_value_may_span_portions_of_the_rehearsal(nursery, tmp_path, mon
 
 
 @pytest.mark.extended
-async def test_a_replica_learns_what_an_abandoned_restore_has_deleted(nursery, tmp_path):
+@pytest.mark.parametrize("is_full", [False, True])
+async def test_an_abandoned_restore_of_one_database_deletes_only_for_memory(nursery, tmp_path, is_full):
     ours = await start_layout(nursery, tmp_path, UNSET, shards=1, replica=True)
-    await pipeline(ours.address, "SET page 1", "CLIENT PREFIX {db1}:", "SET job 1")
-    await until(lambda: ours.nodes[1].engine.keyspace.size(0) == 2)
-    await call_ok(ours.address, "BACKUP", "RESTORE", "REPLACE", "DB", "1")
-    await until(lambda: ours.nodes[1].engine.keyspace.size(0) == 1)
-    assert list(await contents(ours)) == [(0, b"page")]
+    primary, replica = (node.engine for node in ours.nodes)
+    await pipeline(ours.address, "SET {db1}page 1", "CLIENT PREFIX {db1}:", "SETRANGE job 4000000 x")
+    await until(lambda: replica.keyspace.size(0) == 2)
+    offset = ours.nodes[0].replication.offset
+    if is_full:
+        await call_ok(
+            ours.address, "CONFIG", "SET", "maxmemory", primary.keyspace.memory()["used_bytes"] + 99_999
+        )
+
+    async with connect(ours.address) as link:
+        await link.request("BACKUP", "RESTORE", "REPLACE", "DB", "1")
+        await link.request("BACKUP", "FILE", "partial")
+        assert await link.request("BACKUP", "WRITE", b"REDIS0009\xfe\1\0\3new\1v") == b"OK"
+    await until(lambda: not primary.loading and replica.keyspace.size(0) == primary.keyspace.size(0))
+    assert list(await contents(ours)) == [(0, b"{db1}page"), *[(1, b"job")] * (not is_full)]
+    assert (ours.nodes[0].replication.offset == offset) == (not is_full)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("number", [0, 1])
+async def test_indexes_and_quotas_follow_the_keys_of_an_abandoned_restore(nursery, tmp_path, number):
+    ours = await start_layout(nursery, tmp_path, UNSET, shards=1)
+    await call_ok(ours.address, "NAMESPACE", "SET", "jobs", "DB", 1)
+    ways_in = ("SELECT 0", "CLIENT PREFIX {db1}:")
+    for way_in in ways_in:
+        await pipeline(ours.address, way_in, "FT.CREATE i SCHEMA t TAG", "HSET a t x", "HSET {db1}b t x")
+
+    async def figures():
+        found = [(await pipeline(ours.address, each, "FT.SEARCH i @t:{x} LIMIT 0 0"))[1] for each in ways_in]
+        return found, (await call(ours.address, "NAMESPACE STATS jobs"))[1][:2]
+
+    before = await figures()
+    assert before == ([[2], [2]], [b"keys", 2])
+    await call_ok(ours.address, "BACKUP", "RESTORE", "REPLACE", "DB", number)
+
+    async def is_as_before():
+        return await figures() == before
+
+    await until(is_as_before)
 
 
 @pytest.mark.extended
