@@ -17,6 +17,7 @@ class Phrase(StrEnum):
     CONFIG_USAGE = "ERR GRAPEVINE CONFIG takes"
     MADE_ANYWAY = "the cluster has made the change"  # an ERR with this beginning is no refusal
     SET_HALFWAY = "ERR CONFIG SET changed the primaries, but"
+    WRITES_ELSEWHERE = "READONLY This cluster"  # it follows another, or is fenced
     NO_SIBLING = "ERR this router does not share that port"
 
     def is_in(self, reply: str | bytes) -> bool:

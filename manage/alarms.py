@@ -57,7 +57,7 @@ def by_period(
 def judge(wanted: Mapping[str, Any], datapoints: Mapping[int, float]) -> tuple[AlarmState, str] | None:
     """Returns an alarm's state and the reason for it, or None if it keeps its state.
 
-    It follows the tables of "How alarm state is evaluated when data is missing" in CloudWatch's user guide.
+    It follows the tables about missing data in CloudWatch's user guide.
 
     Args:
         wanted: the arguments of PutMetricAlarm.

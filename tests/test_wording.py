@@ -24,7 +24,7 @@ DECISIONS = [
 FOREIGN = (
     "unknown command", "unknown subcommand", "Unknown node", "Unknown option", "syntax error", "wrong number",
     "in progress", "'type' command", "NOPERM User default", "to run the", "without any password configured",
-    "max number of clients", "SERVER_ERROR out of memory", "replication",
+    "max number of clients", "SERVER_ERROR out of memory", "replication", "WAIT cannot be used",
 )  # fmt: skip
 
 
@@ -74,5 +74,6 @@ def test_the_phrases_stay_as_released_members_have_them() -> None:
         "ERR GRAPEVINE CONFIG takes",
         "the cluster has made the change",
         "ERR CONFIG SET changed the primaries, but",
+        "READONLY This cluster",
         "ERR this router does not share that port",
     ]

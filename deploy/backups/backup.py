@@ -21,12 +21,13 @@ from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed, NotYet, reason_of
 from client.inspection.discovery import explain_no_answer, first_answering, shards_at, strangers_among
 from client.inspection.node_view import NodeView, client_map, observe, observe_all
-from client.topology import Address, BadView
+from client.topology import Address, BadView, SlotRange
 from deploy.backups.backup_directory import check_place, describe_backup, open_target
 from deploy.backups.backup_files import files_with
 from deploy.backups.nodes_key import find_key_file
 from deploy.backups.single_file import claimed, names_a_file, receive_file
 from deploy.backups.survivors import begin_salvage
+from gossip.slots import SLOT_COUNT
 from node.backups.attempts import with_snapshots
 from node.backups.manifest import Manifest
 from node.backups.primaries import Primary, open_all
@@ -137,7 +138,12 @@ class Members:
 
 
 async def find_primaries(members: Members) -> list[Primary]:
-    """Connects to all primaries that own slots, in slot order.
+    """Connects to all primaries that own slots, in slot order. Raises as `find_slot_ranges`."""
+    return await open_all(list(dict.fromkeys(each.primary for each in await find_slot_ranges(members))))
+
+
+async def find_slot_ranges(members: Members) -> Sequence[SlotRange]:
+    """Who serves which slots. A stand-alone node serves all.
 
     Raises:
         Failed: the named member has never answered.
@@ -146,17 +152,17 @@ async def find_primaries(members: Members) -> list[Primary]:
     address = await members.answering()
     try:
         view = await observe(address, TIMEOUT_MS)
-        ranges = await client_map(address) if view.cluster else ()
+        ranges = await client_map(address) if view.cluster else (SlotRange(0, SLOT_COUNT - 1, address, ()),)
     except (NoAnswer, BadView) as error:
         raise (NotYet if members.known[1:] else Failed)(
             explain_no_answer(address, reason_of(error))
         ) from None
     members.learn(member for each in ranges for member in (each.primary, *each.replicas))
-    addresses = [address] if not view.cluster else list(dict.fromkeys(each.primary for each in ranges))
-    if not addresses:
+    if not ranges:
         raise Failed(f"the cluster at {address} has no slots yet")
 
     members.first_view = members.first_view or view
+    addresses = {each.primary for each in ranges}
     if view.cluster and (taken := strangers_among(await observe_all(addresses), members.first_view)):
         raise NotYet(min(taken.values()))
-    return await open_all(addresses)
+    return ranges

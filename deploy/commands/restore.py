@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import os
 from datetime import datetime
 from typing import TYPE_CHECKING
 
 from deploy.access_options import add_access
+from deploy.backups.missing_keys import restore_missing
 from deploy.backups.nodes_key import find_key_file_if_here
 from deploy.backups.restore import (
     RestoreWish,
@@ -16,6 +18,7 @@ from deploy.backups.verify import verify
 from deploy.commands.backup_options import add_key_file, add_skip_types, location
 from deploy.commands.common_options import BadOptions, database
 from deploy.commands.target import named_member
+from deploy.operations.pattern_deletion import glob_of
 from node.backups.restore_order import RestoreOrder
 
 if TYPE_CHECKING:
@@ -50,6 +53,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="verify the backup, and then replace the present keys with its own",
     )
     parser.add_argument(
+        "--missing-only", action="store_true",
+        help="bring back only the keys that the cluster lacks, while it goes on serving",
+    )  # fmt: skip
+    parser.add_argument(
+        "--match", metavar="PATTERN",
+        help="with --missing-only: a pattern as for SCAN, such as 'user:*'; \\xff stands for a byte",
+    )  # fmt: skip
+    parser.add_argument(
         "--db", type=database, action="append", metavar="N", dest="databases",
         help="restore only this database, and leave the others as they are; may be repeated",
     )  # fmt: skip
@@ -77,11 +88,20 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     keys = str(options.key_file) if options.key_file else find_key_file_if_here(address)
     if options.verify:
         return verify(sources, options.until, screen, keys, skip_types=options.skip_types)
+    if options.missing_only and wish.order is not None:
+        glob = b"*" if options.match is None else glob_of(os.fsencode(options.match))
+        return restore_missing(
+            address, sources, options.until, screen, keys, glob=glob, order=wish.order, dry_run=wish.dry_run
+        )
     return restore(address, sources, options.until, screen, keys, wish=wish, accepts=screen.accepts)
 
 
 def _wish_of(options: argparse.Namespace) -> RestoreWish:
     order = RestoreOrder(options.skip_types, options.replace, frozenset(options.databases or ()) or None)
+    if options.match is not None and not options.missing_only:
+        raise BadOptions("--match needs --missing-only. To replace those keys, first run grapevine delete", 2)
+    if options.missing_only and (options.replace or options.with_users or options.with_settings):
+        raise BadOptions("--missing-only only adds keys: omit --replace, --with-users and --with-settings", 2)
     if options.without_keys and not (
         order.needs_empty_cluster and (options.with_users or options.with_settings)
     ):

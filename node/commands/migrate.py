@@ -26,7 +26,7 @@ from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.secret_arguments import after_keywords
 from node.context import node_of
-from node.engine.commands.dump import known_to_memcached
+from node.engine.commands.dump import metadata_words
 from node.engine.data.tag_metadata import tag_meta_of
 from node.engine.requests.acl import User
 from node.engine.requests.call import SessionKind
@@ -317,12 +317,7 @@ class _Move:
         ttl_ms = max(1, expires_ms - self._engine.now_ms) if expires_ms >= 0 else 0
         name = b"RESTORE-ASKING" if self._engine.cluster else b"RESTORE"
         options = [b"REPLACE"] if replace else []
-        known = known_to_memcached(self._keyspace, self._database, key)
-        if known is not None and max(known) < 1 << 63:
-            options += [b"IDLETIME", b"%d" % known[0], b"IDLETIME", b"%d" % known[1], b"IDLETIME", b"0"]
-        tag_meta = tag_meta_of(self._keyspace, self._database, key)
-        if tag_meta is not None:
-            options += [b"LABEL", tag_meta]
+        options += metadata_words(self._keyspace, self._database, key)
         words = [
             encode_bulk(word) for word in (name, key.removeprefix(self._prefix), b"%d" % ttl_ms, *options)
         ]

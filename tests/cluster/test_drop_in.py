@@ -109,6 +109,9 @@ def test_tools_work_at_its_port(port, redis, tmp_path):
     run(port, "backup", "--to", str(tmp_path / "saved"))
     run(port, "delete", "--db", "2", "--match", "*", "--yes")
     assert last(port, "SELECT 2|DBSIZE") == 0
+    run(port, "restore", "--match", "b", "--missing-only", "--from", str(tmp_path / "saved"))
+    assert last(port, "SELECT 2|MGET a b") == [None, "2"]
+    ask(port, "SELECT 2|DEL b")
 
     run(port, "config", "set", "spread-databases", "2")
     run(port, "restore", "--yes", "--replace", "--db", "2", "--from", str(tmp_path / "saved"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, contextmanager
+from random import Random
 
 import pytest
 
@@ -68,6 +69,34 @@ def assert_replicas_agree(cluster):
         )
 
     wait_until(lambda: keys("master") == keys("slave"))
+
+
+@pytest.mark.parametrize("way_in", ["port", "router_port", "proxy_port"])
+def test_deleted_keys_come_back_into_full_shards_without_a_full_sync(cluster, tmp_path, way_in):
+    def full_syncs():
+        return [cluster.node(port).info("stats")["sync_full"] for port in cluster.ports]
+
+    queue, cache = (cluster.node(cluster.proxy_port, db=number) for number in (0, 1))
+    for first in range(0, 1_000, 50):
+        cache.mset({f"page:{n}": Random(n).randbytes(100_000) for n in range(first, first + 50)})
+    assert cache.dbsize() < 1_000
+    users = {b"user:\xff%d" % n: n for n in range(300)}
+    for client in (queue, cache):
+        client.mset(users)
+    run(cluster, "backup", "--to", tmp_path / "saved")
+    saved = [client.mget(users) for client in (queue, cache)]
+    for number in (0, 1):
+        run(cluster, "delete", "--match", "user:*", "--db", number, "--yes")
+
+    before = full_syncs()
+    with writing(cluster, 0) as pushed:
+        words = ("--match", r"user:\xff*", "--missing-only", "--from", str(tmp_path / "saved"))
+        done = grapevine("restore", *words, "--port", str(getattr(cluster, way_in)))
+    assert done.returncode == 0, done.stderr
+    assert [client.mget(users) for client in (queue, cache)] == saved
+    assert sum(value is not None for values in saved for value in values) > 500
+    assert (queue.llen("log"), full_syncs()) == (len(pushed), before)
+    assert_replicas_agree(cluster)
 
 
 @pytest.mark.parametrize("number", [0, 1])

@@ -41,6 +41,7 @@ from node.engine.requests.session cimport Session
 from node.engine.memory.span cimport Span, span_is, span_of
 
 from node.engine.data.rdb_values import SnapshotError
+from node.engine.data.tag_metadata import tag_meta_of
 
 cdef enum:
     VERSION_OLDEST = 9
@@ -315,6 +316,18 @@ def known_to_memcached(Keyspace keyspace not None, int database, bytes name not 
     if entry == NULL or entry_type(entry) != TYPE_STRING or not has_notes(entry):
         return None
     return client_flags_of(entry), cas_of(entry)
+
+
+def metadata_words(Keyspace keyspace not None, int database, bytes name not None):
+    """Returns the options of RESTORE that carry what a payload lacks: memcached's flags and cas, and the tags."""
+    words = []
+    known = known_to_memcached(keyspace, database, name)
+    if known is not None and max(known) <= INT64_MAX:
+        words += [b"IDLETIME", b"%d" % known[0], b"IDLETIME", b"%d" % known[1], b"IDLETIME", b"0"]
+    tag_meta = tag_meta_of(keyspace, database, name)
+    if tag_meta is not None:
+        words += [b"LABEL", tag_meta]
+    return words
 
 
 def install(Registry registry not None):
