@@ -7,12 +7,13 @@ import hashlib
 import os
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from client.errors import Failed
 from gossip.slots import SLOT_COUNT
+from node.backups.local_copies import LocalCopies
 from node.backups.manifest import (
     BYTES_MAX,
     MANIFEST,
@@ -58,10 +59,11 @@ def files_with(key_file: str) -> SealedFiles:
 
 @dataclass(frozen=True, slots=True)
 class StoredFiles:
-    """The objects of a store, and the keys that decrypt them."""
+    """The objects of a store, and the keys that decrypt them. `copies` are read instead, if given."""
 
     store: ObjectStore
     keys: FileKeys
+    copies: LocalCopies | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +105,8 @@ class SnapshotFile:
     def _read(self, most_bytes: int) -> Generator[bytes]:
         if isinstance(self.files, StoredFiles):
             assert isinstance(self.path, S3Url)
-            yield from read_object(self.files.store, self.path, self.files.keys, most_bytes)
+            objects = self.files.copies or self.files.store
+            yield from read_object(objects, self.path, self.files.keys, most_bytes)
             return
         assert isinstance(self.path, Path)
         descriptor = self.files.open(self.path)
@@ -238,6 +241,28 @@ def _ours(
             raise Failed(f"{beside} has {size_bytes} bytes and was written with {shard.bytes}: copy it again")
         parts.append(SnapshotFile(beside, size_bytes, files, shard))
     return BackupSource(str(directory), tuple(parts), manifest)
+
+
+def downloaded(
+    source: BackupSource, copies: LocalCopies, progress: Callable[[str, float], None]
+) -> BackupSource:
+    """The same backup, which needs no store any more. It blocks, and raises as `SnapshotFile.pieces`."""
+    total_bytes = max(1, sum(part.size_bytes for part in source.parts))
+    done_bytes = 0
+
+    def count(piece_bytes: int) -> None:
+        nonlocal done_bytes
+        done_bytes += piece_bytes
+        progress(f"downloading {source.place}", min(1.0, done_bytes / total_bytes))
+
+    def copy_of(part: SnapshotFile) -> SnapshotFile:
+        if not isinstance(part.files, StoredFiles):
+            return part
+        assert isinstance(part.path, S3Url)
+        copies.download(part.files.store, part.path, count)
+        return replace(part, files=replace(part.files, copies=copies))
+
+    return replace(source, parts=tuple(map(copy_of, source.parts)))
 
 
 def check_sum(part: SnapshotFile) -> None:

@@ -28,13 +28,14 @@ from client.topology import Address
 from deploy.backups.announcing import Announcement
 from deploy.backups.backup import Members, find_primaries
 from deploy.backups.backup_directory import unreachable_warnings
-from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum
+from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum, downloaded
 from deploy.backups.log_source import PartlyRestored, open_source
 from deploy.backups.rehearsal import rehearse
 from deploy.backups.users_and_settings import apply_state, check_users_last, missing_state, name_left_out
 from deploy.backups.verify import read_source
 from deploy.local.report import LEFT_OUT_MARK
 from node.backups.cluster_state import ClusterState
+from node.backups.local_copies import LocalCopies
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
@@ -135,7 +136,8 @@ def restore(
     """
     members = Members(address)
     try:
-        with open_source(paths, until_s, reporter, key_file) as source:
+        with open_source(paths, until_s, reporter, key_file) as found, closing(LocalCopies()) as copies:
+            source = _out_of_store(found, copies, wish, reporter)
             wanted, left_out = wish.divide(trio.run(missing_state, address, source))
             trio.run(check_users_last, address, wanted.users)
             findings = _examine(members, source, wish, reporter)
@@ -173,6 +175,18 @@ async def replace_all(address: Address, source: BackupSource, reporter: Reporter
 
 
 # -- before anything changes
+
+
+def _out_of_store(
+    source: BackupSource, copies: LocalCopies, wish: RestoreWish, reporter: Reporter
+) -> BackupSource:
+    """While keys are replaced, clients wait and a full shard has no way back. So no store may fail then."""
+    if wish.dry_run or wish.order is None or not wish.order.replaces:
+        return source
+    try:
+        return downloaded(source, copies, reporter.progress)
+    except Failed as error:
+        raise Failed(f"{error}. Nothing was changed") from None
 
 
 def _examine(members: Members, source: BackupSource, wish: RestoreWish, reporter: Reporter) -> list[Finding]:
@@ -271,8 +285,6 @@ async def _replace(
         raise
     except (Failed, KeyboardInterrupt) as error:
         state = "Each shard has its old keys, unless it needed their memory"
-        if order.databases is not None:
-            state = "The chosen databases may be empty, and the others are unchanged"
         raise PartlyRestored(f"{str(error) or 'interrupted'}. {state}: repeat the restore") from None
 
 

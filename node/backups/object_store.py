@@ -9,7 +9,10 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import math
 import os
+import random
+import time
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -21,13 +24,16 @@ from node.config.s3_url import S3Url
 
 PART_BYTES_MIN: Final = 5 << 20  # S3's limits
 PARTS_MAX: Final = 10_000
-ATTEMPTS: Final = 6  # of each request, unless AWS_MAX_ATTEMPTS is set: about 15 s of pauses
+PATIENCE_S: Final = 30.0  # from a request's first failure. A node waits 60 s for the reader of its snapshot
+PAUSE_S: Final = 0.1
+PAUSE_MAX_S: Final = 2.0
 CONNECT_S: Final = 10
 SILENCE_S: Final = 30
 CLEAN_UP_S: Final = 5
 CONNECTIONS: Final = 64
-RESUMES: Final = 5  # how often a download is resumed without progress
 
+_PASSING_STATUSES: Final = (408, 429, 500, 502, 503, 504)
+_PASSING_CODES: Final = ("RequestTimeout", "ConditionalRequestConflict", "OperationAborted")
 _CHECK_KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 _REMEDIES: Final = {
     "NoSuchBucket": "create the bucket first",
@@ -58,6 +64,23 @@ class StoredObject:
     modified_ms: int
 
 
+class _Retries:
+    """The attempts at one request, or at one place of a download."""
+
+    def __init__(self, attempts_max: int | None) -> None:
+        self._attempts_left = attempts_max or math.inf
+        self._give_up_s = math.inf if attempts_max else time.monotonic() + PATIENCE_S
+        self._pause_s = PAUSE_S
+
+    def pause_s(self) -> float | None:
+        """Call it after each failure. Returns the time until the next attempt, or None to give up."""
+        self._attempts_left -= 1
+        self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+        if self._attempts_left <= 0 or time.monotonic() > self._give_up_s:
+            return None
+        return random.uniform(self._pause_s / 2, self._pause_s)
+
+
 class ObjectStore:
     """The store that the environment names. Threads may share it.
 
@@ -74,8 +97,10 @@ class ObjectStore:
                 " install 'grapevine_cache-….whl[s3]'"
             ) from None
         self._session = botocore.session.get_session()
-        attempts = {} if "AWS_MAX_ATTEMPTS" in os.environ else {"total_max_attempts": ATTEMPTS}
-        self._client = self._connect(CONNECT_S, SILENCE_S, attempts)
+        with _explained("cannot use the S3 settings"):
+            self._attempts_max: int | None = self._session.get_config_variable("max_attempts")
+        self._client = self._connect(CONNECT_S, SILENCE_S, {})
+        self._client.meta.events.register_last("needs-retry.s3", self._retry_pause_s)
         # For cleaning up after a failure, when the store may be gone.
         self._impatient = self._connect(CLEAN_UP_S, CLEAN_UP_S, {"total_max_attempts": 1})
 
@@ -90,6 +115,25 @@ class ObjectStore:
         with _explained("cannot use the S3 settings"):
             # botocore reads only AWS_DEFAULT_REGION, although AWS's other tools prefer AWS_REGION.
             return self._session.create_client("s3", os.environ.get("AWS_REGION") or None, config=config)
+
+    def _retry_pause_s(
+        self, request_dict: Any, response: Any, caught_exception: Exception | None, **_: object
+    ) -> float | None:
+        """Goes on where botocore gives up: its pauses last a second in all, and all threads share a quota."""
+        from botocore.exceptions import ConnectionError, HTTPClientError, SSLError  # noqa: PLC0415
+
+        if response is None:
+            is_refused = isinstance(caught_exception, SSLError) and "CERTIFICATE_VERIFY" in str(
+                caught_exception
+            )
+            will_pass = isinstance(caught_exception, ConnectionError | HTTPClientError) and not is_refused
+        else:
+            code = response[1].get("Error", {}).get("Code")
+            will_pass = response[0].status_code in _PASSING_STATUSES or code in _PASSING_CODES
+        if not will_pass:
+            return None
+        retries: _Retries = request_dict["context"].setdefault("grapevine", _Retries(self._attempts_max))
+        return retries.pause_s()
 
     def call(self, verb: str, url: S3Url, operation: str, *, retry: bool = True, **fields: object) -> Any:
         """One S3 operation on the bucket of `url`. An error begins with "cannot `verb` `url`"."""
@@ -125,23 +169,28 @@ class ObjectStore:
 
     def read(self, url: S3Url, piece_bytes: int) -> Generator[bytes]:
         """An object's content. After a broken connection, it continues where it stopped."""
-        done_bytes, failures, rest = 0, 0, dict[str, Any]()
+        done_bytes = 0
+        retries: _Retries | None = None
+        rest = dict[str, Any]()
         while True:
             response = self.call("read", url, "get_object", Key=url.key, **rest)
+            if rest and not response.get("ContentRange", "").startswith(f"bytes {done_bytes}-"):
+                response["Body"].close()
+                raise StoreError(f"cannot read {url}: the store cannot continue a broken download")
             try:
-                if rest and not response.get("ContentRange", "").startswith(f"bytes {done_bytes}-"):
-                    raise StoreError(f"cannot read {url}: the store cannot continue a broken download")
                 with _explained(f"cannot read {url} after {done_bytes} bytes"):
                     while piece := response["Body"].read(piece_bytes):
-                        done_bytes, failures = done_bytes + len(piece), 0
+                        done_bytes += len(piece)
+                        retries = None
                         yield piece
                 return
             except StoreError:
-                failures += 1
-                if failures > RESUMES:
+                retries = retries or _Retries(self._attempts_max)
+                if (pause_s := retries.pause_s()) is None:
                     raise
             finally:
                 response["Body"].close()
+            time.sleep(pause_s)
             rest = {"Range": f"bytes={done_bytes}-", "IfMatch": response["ETag"]}
 
     def create(self, url: S3Url, content: bytes) -> None:

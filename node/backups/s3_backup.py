@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from client.errors import Failed
+from node.backups.local_copies import LocalCopies
 from node.backups.manifest import BYTES_MAX, MANIFEST, BadManifest, Manifest, parse_manifest
 from node.backups.object_store import ObjectStore, StoredObject, StoreError, Upload
 from node.config.s3_url import S3Url
@@ -106,7 +107,9 @@ class S3Target:
                 self._store.delete(url, retry=False)
 
 
-def read_object(store: ObjectStore, url: S3Url, keys: FileKeys, most_bytes: int) -> Generator[bytes]:
+def read_object(
+    store: ObjectStore | LocalCopies, url: S3Url, keys: FileKeys, most_bytes: int
+) -> Generator[bytes]:
     """The decrypted content of an object, in pieces of up to `most_bytes`.
 
     Raises:

@@ -133,7 +133,13 @@ class FaultyProxy(ThreadingHTTPServer):
         """Clients hang up in these tests."""
 
 
-_CODES = {"403": "AccessDenied", "501": "NotImplemented", "503": "SlowDown", "507": "InsufficientStorage"}
+_CODES = {
+    "403": "AccessDenied",
+    "409": "ConditionalRequestConflict",
+    "501": "NotImplemented",
+    "503": "SlowDown",
+    "507": "InsufficientStorage",
+}
 
 
 class _Forwarder(BaseHTTPRequestHandler):

@@ -6,8 +6,10 @@ import itertools
 import json
 import random
 import sys
+import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -25,15 +27,17 @@ from client.errors import Failed
 from deploy.backups.backup import save
 from deploy.backups.backup_files import files_with, find_source
 from deploy.backups.kept_backups import copy
-from deploy.backups.restore import fill
+from deploy.backups.missing_keys import restore_missing
+from deploy.backups.restore import RestoreWish, fill, restore
 from deploy.backups.verify import verify
 from deploy.commands.backups import stored_listing
 from manage import buckets
 from manage.settings import ManagerSettings
 from manage.wire.faults import Fault
-from node.backups import offsite, offsite_job, scheduler
+from node.backups import object_store, offsite, offsite_job, scheduler
 from node.backups.local_backup import make_kept
 from node.backups.object_store import ObjectStore, StoreError
+from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.backups.s3_backup import S3Target, inspect_backup
 from node.config.config import Config
 from node.persistence.file_keys import FileKeys
@@ -79,6 +83,7 @@ def proxy(shared_proxy, monkeypatch):
     made, client = shared_proxy
     made.fault, made.requests = lambda _: "", []
     monkeypatch.setattr(ExponentialBackoff, "delay_amount", lambda *_: 0)
+    monkeypatch.setattr(object_store, "PAUSE_S", 0)
     for module in (
         "deploy.backups.backup_directory",
         "deploy.backups.backup_files",
@@ -201,6 +206,77 @@ async def test_large_files_travel_in_parts_and_continue_after_faults(
             return await call(node, "DBSIZE") == 0
 
         await until(is_empty)
+
+
+@pytest.fixture
+def patient(monkeypatch):
+    """A client of the proxy without a limit of attempts."""
+    monkeypatch.delenv("AWS_MAX_ATTEMPTS")
+    return ObjectStore()
+
+
+@pytest.mark.parametrize("fault", ["500", "503", "drop", "cut"])
+def test_many_shards_outlast_more_failures_than_botocore_allows(url, proxy, store, patient, fault):
+    store.create(url, b"x")  # half of it is nothing, so a download that is cut gains no ground
+    proxy.fault = failing("GET", fault, 200)
+    with ThreadPoolExecutor(8) as pool:
+        assert list(pool.map(lambda _: list(patient.read(url, 10)), range(8))) == [[b"x"]] * 8
+    assert len(proxy.requests) == 208
+
+
+def test_patience_ends_and_a_refusal_needs_none(url, proxy, patient, monkeypatch):
+    monkeypatch.setattr(object_store, "PATIENCE_S", 0.1)
+    for fault, is_repeated in (("503", True), ("403", False), ("507", False)):
+        proxy.fault, proxy.requests = failing("PUT", fault), []
+        with pytest.raises(StoreError, match="cannot write"):
+            patient.create(url, b"x")
+        assert (len(proxy.requests) > 1) == is_repeated
+
+
+def test_a_conflict_at_a_conditional_write_is_retried(url, proxy, store, patient):
+    proxy.fault = failing("PUT", "409", 3)
+    patient.create(url, b"x")
+    assert list(store.read(url, 10)) == [b"x"]
+
+
+def test_the_profiles_limit_of_attempts_counts(url, proxy, tmp_path, monkeypatch):
+    monkeypatch.delenv("AWS_MAX_ATTEMPTS")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
+    (tmp_path / "config").write_text("[default]\nmax_attempts = 4\n")
+    proxy.fault = failing("GET", "503")
+    with pytest.raises(StoreError):
+        ObjectStore().below(url)
+    assert len(proxy.requests) == 4
+
+
+async def test_keys_are_replaced_only_when_the_store_is_needed_no_more(
+    node, url, proxy, key_file, tmp_path, monkeypatch
+):
+    await save(node, url, Mock(), key_file)
+    await ask(node, "SET", "key", "newer")
+    reporter, wish = Mock(), RestoreWish(RestoreOrder(replaces=True, databases=frozenset({0})))
+    replace_keys = partial(in_thread, partial(restore, node, [url], None, reporter, key_file, wish=wish))
+
+    proxy.fault = failing("GET .rdb", "503")
+    assert (await replace_keys(), await ask(node, "GET", "key")) == (1, b"newer")
+    proxy.fault = lambda _: ""
+    with monkeypatch.context() as patch:
+        patch.setattr(tempfile, "TemporaryFile", lambda **more: (tmp_path / "gone" / "file").open("wb"))
+        assert (await replace_keys(), await ask(node, "GET", "key")) == (1, b"newer")
+    assert reporter.failed.call_args.args[0].endswith("TMPDIR chooses its place. Nothing was changed")
+
+    proxy.requests.clear()
+    proxy.fault = lambda _: "drop" if any(".rdb" in each for each in proxy.requests[:-1]) else ""
+    assert (await replace_keys(), await ask(node, "GET", "key")) == (0, b"small")
+
+
+async def test_missing_keys_come_from_an_encrypted_backup(node, url, key_file):
+    await save(node, url, Mock(), key_file)
+    await ask(node, "DEL", "key")
+    assert (
+        await in_thread(partial(restore_missing, node, [url], None, Mock(), key_file, order=INTO_EMPTY)) == 0
+    )
+    assert await ask(node, "GET", "key") == b"small"
 
 
 async def test_a_download_by_another_tool_is_a_backup_directory(node, url, store, key_file, tmp_path):
