@@ -110,7 +110,7 @@ class KeyClient:
                 if not self._replica_counts:
                     await self._find_primaries()
                 await attempt()
-            except (NoAnswer, NotYet) as error:
+            except (NoAnswer, BadView, NotYet) as error:
                 if trio.current_time() > give_up_s:
                     raise Failed(f"{error}; gave up after {PATIENCE_S:.0f} s") from None
                 self._progress(f"waiting: {error}")

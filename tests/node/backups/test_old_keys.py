@@ -8,6 +8,8 @@ from node.backups.old_keys import set_databases_aside
 from node.engine.data.audit import audit
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.data.digest import digest
+from node.engine.data.keyspace import Keyspace
+from node.engine.data.rdb import Decoder, SnapshotWriter
 from tests.support.oracle import Ours
 
 CHOICES = [frozenset(each) for size in (1, 2, 3) for each in combinations(range(3), size)]
@@ -62,3 +64,22 @@ def test_only_the_chosen_databases_go_and_come_back(spread, is_freed):
         assert stored(keyspace) == (others if is_freed else before[0])
         assert is_freed or digest(keyspace) == before[1]
         audit(keyspace)
+
+
+@pytest.mark.parametrize("number", [0, 1])
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_snapshot_that_began_earlier_has_the_old_keys(number, fails):
+    ours, layout = Ours("cluster-enabled=yes"), DatabaseLayout.parse(16, "0")
+    ours.engine.set_database_layout(layout)
+    keyspace = ours.engine.keyspace
+    fill(ours, layout, "old", 20)
+    copy, before = Keyspace(cluster=True, databases=1, hidden=2, clock_ms=keyspace.now_ms), digest(keyspace)
+
+    with SnapshotWriter(keyspace, {}, limit_bytes=1 << 20) as writer:
+        take_back = set_databases_aside(ours.engine, frozenset({number}))
+        (take_back if fails else keyspace.drop_aside)()
+        while writer.step(1 << 20):
+            pass
+        decoder = Decoder(copy, keep_expired=True)
+        decoder.feed(writer.take())
+    assert (decoder.key_count, digest(copy)) == (180, before)
