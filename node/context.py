@@ -103,7 +103,7 @@ class ProcessContext(Protocol):
     @property
     def info_sections(self) -> Mapping[str, InfoSection]:
         """The INFO fields that `node.monitoring.info` cannot compute itself: the sections `replication`,
-        `persistence` and `cluster`, and `syncs`, which is a part of `stats`."""
+        `replicacalls`, `persistence` and `cluster`, and `syncs`, which is a part of `stats`."""
         ...
 
     def clock_us(self) -> int:

@@ -251,6 +251,7 @@ class Node:
             ),
             "replication": lambda: report.info_fields(self.replication, boottime_ms()),
             "syncs": lambda: report.sync_fields(self.replication),
+            "replicacalls": lambda: self.replication.replica_calls.fields,
             "persistence": lambda: (*self.persistence.info_fields(), *self._scheduler.info_fields()),
         }
 

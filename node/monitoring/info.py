@@ -307,7 +307,7 @@ def _keyspace(node: ProcessContext) -> Fields:
 
 _ORDER: Final = """
     Server Clients Memory Tiering Compression Persistence Stats Replication CPU Modules Commandstats
-    Errorstats Latencystats Cluster Search Namespaces Users Hitratio Prefixes Databases Keyspace
+    Errorstats Latencystats Cluster Search Namespaces Users Hitratio Prefixes Databases Replicacalls Keyspace
 """
 _TITLES: Final = {title.lower(): title for title in _ORDER.split()}
 _SOURCES: Final[dict[str, _Source]] = {
@@ -329,6 +329,7 @@ _SOURCES: Final[dict[str, _Source]] = {
     "hitratio": _hitratio,
     "prefixes": lambda node: prefix_fields(node.engine),
     "databases": lambda node: database_fields(node.engine),
+    "replicacalls": lambda node: node.info_sections.get("replicacalls", tuple)(),
     "keyspace": _keyspace,
 }
 # These grow with the commands or the users.
@@ -337,7 +338,8 @@ _IN_STEPS: Final[dict[str, Callable[[ProcessContext], Steps[Section]]]] = {
     "users": _users,
 }
 # Redis lacks these sections.
-_OPTIONAL: Final = frozenset({"compression", "search", "namespaces", "users", "prefixes", "databases"})
+_FOR_PROXIES: Final = frozenset({"prefixes", "replicacalls"})
+_OPTIONAL: Final = _FOR_PROXIES | {"compression", "search", "namespaces", "users", "databases"}
 # Monitors and tools compare the counters of these with each other.
 _AT_THE_REQUEST: Final = (
     "clients",
@@ -348,6 +350,6 @@ _AT_THE_REQUEST: Final = (
     "errorstats",
     "keyspace",
 )
-_DEFAULT: Final = frozenset(_TITLES) - {"commandstats", "hitratio", "prefixes", "databases", *_IN_STEPS}
+_DEFAULT: Final = frozenset(_TITLES) - {"commandstats", "hitratio", "databases", *_FOR_PROXIES, *_IN_STEPS}
 # Together, these take about one slice.
-_QUICK: Final = _DEFAULT | {"commandstats", "prefixes", LOCAL}
+_QUICK: Final = _DEFAULT | _FOR_PROXIES | {"commandstats", LOCAL}

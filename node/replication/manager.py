@@ -36,6 +36,7 @@ from node.replication.failover_command import FOREVER_MS, FailoverCommand
 from node.replication.feeder import Feeder
 from node.replication.history import History, StreamPosition
 from node.replication.link import Link, LinkState
+from node.replication.replica_calls import ReplicaCalls
 from node.replication.replicator import Replicator, Wire
 from node.replication.sessions import Sessions
 from node.replication.settings import PARAMETERS, settings_of
@@ -109,6 +110,7 @@ class ReplicationManager:
         self._engine = engine
         self._config = config
         self.target: Target | None = None
+        self.replica_calls = ReplicaCalls(engine)
         self._failures_logged: Report | None = None
         link = self.link = Link(self.settings, source_of_chance)
         self.replicator = Replicator(engine, wire, spool, link, self.data, self, clock_ms, self._wake)
@@ -258,6 +260,7 @@ class ReplicationManager:
             self._offer_position(known=self._engine.effects.active)
             self.feeder.end_waits()
         changed, self.target = target != self.target, target
+        self.replica_calls.follow()
         self._engine.read_only = not self._engine.cluster
         self.data.follow(hidden=hidden)
         log.info("following %s%s", target.address, f" at epoch {epoch}" if epoch >= 0 else "")
@@ -327,6 +330,7 @@ class ReplicationManager:
         """
         self.replicator.stop()
         self.target = None
+        self.replica_calls.lead()
         self._engine.read_only = False
         self.data.lead()
         if self._frozen:  # elected while the last snapshot is being written

@@ -65,6 +65,7 @@ def reset_syncs(manager: ReplicationManager) -> None:
     """CONFIG RESETSTAT: counts the syncs, divergences and throttling from zero."""
     feeder, throttle = manager.feeder, manager.throttling.throttle
     manager.data.divergence_count = 0
+    manager.replica_calls.reset()
     throttle.activation_count = throttle.waited_ms = 0
     feeder.full_sync_count = feeder.partial_sync_count = feeder.refused_partial_count = 0
 

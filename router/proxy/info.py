@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 import re
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence, Set
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -19,10 +18,18 @@ import trio
 
 from client.resp import encode_command
 from client.topology import parse_fields
-from node.engine.proxy.info_join import MemoryJoin, SectionJoin, sections_of, summed_commandstats, value_in
+from node.engine.proxy.info_join import (
+    MemoryJoin,
+    SectionJoin,
+    sections_of,
+    summed_commandstats,
+    summed_cpu,
+    value_in,
+)
 from node.engine.requests.info_lines import finished
 from node.engine.requests.steps import Steps
 from node.memory.compression import ratio_text
+from node.monitoring.client_keyspace import client_keyspace
 from node.monitoring.hit_ratio import combine
 from router.proxy.info_rules import ONE_SERVER, rule_of
 from router.proxy.namespaces import summed_info
@@ -40,9 +47,9 @@ WHOLE_REPORT_LASTS_S: Final = 10.0  # longer than most polls of one section, whi
 FORMER_PRIMARIES_MAX: Final = 1_000
 OF_PRIMARIES: Final = ("persistence", "search", "tiering", "compression")  # about things that a router lacks
 SUMMED_SECTIONS: Final = frozenset(
-    {"memory", "stats", "replication", "commandstats", "keyspace", "namespaces", "hitratio", *OF_PRIMARIES}
-)
-WITH_COUNTERS: Final = frozenset({"memory", "stats", "commandstats", "namespaces"})
+    {"memory", "stats", "replication", "cpu", "commandstats", "keyspace", "namespaces", "hitratio"}
+).union(OF_PRIMARIES)
+WITH_COUNTERS: Final = frozenset({"memory", "stats", "cpu", "commandstats", "namespaces"})
 # Few clients want `hitratio`, and it is long with many namespaces.
 WHOLE_REPORT: Final = (SUMMED_SECTIONS - {"hitratio"}) | {"server"}
 
@@ -54,9 +61,6 @@ PREFIXES: Final = {section: (f"{section}_",) for section in OF_PRIMARIES} | {
 }
 
 _REPLICA: Final = re.compile(rb"^slave\d+:(.*,offset=)(-?\d+)(.*)\r$", re.MULTILINE)
-_DATABASE: Final = re.compile(
-    rb"(prefix_)?db(\d+):keys=(\d+),expires=(\d+),avg_ttl=(\d+)(?:,subexpiry=(\d+))?"
-)
 
 
 @lru_cache(maxsize=64)
@@ -65,6 +69,8 @@ def request_for(names: frozenset[str]) -> tuple[bytes, tuple[str, ...]]:
     asked = {*(names & (SUMMED_SECTIONS | {"server"}))}
     if "keyspace" in names:
         asked.add("prefixes")
+    if "commandstats" in names:
+        asked.add("replicacalls")
     return encode_command("INFO", *sorted(asked)), tuple(asked)
 
 
@@ -194,8 +200,9 @@ class PrimaryReports:
     def _forget_counters(self, reports: Iterable[SectionTexts]) -> None:
         """Drops the counters of these reports, and the former primaries. The next request asks for all."""
         for report in reports:
-            for name in WITH_COUNTERS - {"memory"}:  # its sizes are still true
+            for name in WITH_COUNTERS - {"memory", "cpu"}:  # their sizes and times are still true
                 report.pop(name, None)
+            report.pop("replicacalls", None)
 
         self._by_run = {each: self._by_run[each] for each in self._run_at.values() if each in self._by_run}
         self._whole_at_s = {}
@@ -237,10 +244,13 @@ class PrimaryReports:
             sections["replication"] += _replicas(_lines(present, "replication"))
         if "stats" in sections:
             sections["stats"] += b"grapevine_silent_primaries:%d\r\n" % len(self.silent)
+        if "cpu" in sections:
+            sections["cpu"] = summed_cpu(sections["cpu"], _lines(present + former, "cpu"))
         if "commandstats" in sections:
             reports = _lines(present + former, "commandstats")
+            of_replicas = b"".join(_lines(present + former, "replicacalls"))
             sections["commandstats"] = yield from summed_commandstats(
-                sections["commandstats"], reports, forwarded
+                sections["commandstats"], reports, of_replicas, forwarded
             )
         if "namespaces" in sections and any(_lines(present, "namespaces")):
             yield
@@ -254,7 +264,7 @@ class PrimaryReports:
             sections["hitratio"] = finished(combine(_fields(present + missing, "hitratio")).items())
         if "keyspace" in sections:
             yield
-            sections["keyspace"] = _keyspace(
+            sections["keyspace"] = client_keyspace(
                 _lines(present, "keyspace") + _lines(present, "prefixes"), layout
             )
 
@@ -309,41 +319,3 @@ def _replicas(reports: Sequence[bytes]) -> bytes:
             behind_bytes = primary_offset - int(offset)
             lines.append(b"slave%d:%b%d%b\r\n" % (len(lines), head, total_offset - behind_bytes, tail))
     return b"".join(lines)
-
-
-@dataclass(slots=True)
-class _Database:
-    """The sums for one line of the section `keyspace`. `ttl_ms` is that of all its keys together."""
-
-    keys: int = 0
-    expires: int = 0
-    ttl_ms: int = 0
-    subexpiry: int = 0
-
-    def add(self, sign: int, keys: bytes, expires: bytes, average_ttl_ms: bytes, subexpiry: bytes) -> None:
-        self.keys += sign * int(keys)
-        self.expires += sign * int(expires)
-        self.ttl_ms += sign * int(expires) * int(average_ttl_ms)
-        self.subexpiry += sign * int(subexpiry or 0)
-
-    def line(self, number: int) -> bytes:
-        expires = min(max(self.expires, 0), self.keys)
-        average_ttl_ms = max(self.ttl_ms, 0) // self.expires if self.expires > 0 else 0
-        figures = number, self.keys, expires, average_ttl_ms, self.subexpiry
-        return b"db%d:keys=%d,expires=%d,avg_ttl=%d,subexpiry=%d\r\n" % figures
-
-
-def _keyspace(reports: list[bytes], layout: DatabaseLayout) -> bytes:
-    """The databases by the numbers that the router's clients select."""
-    sums: defaultdict[int, _Database] = defaultdict(_Database)
-    for is_prefixed, digits, *figures in _DATABASE.findall(b"".join(reports)):
-        number = int(digits)
-        is_spread = number in layout.spread
-        if is_prefixed and is_spread and number != layout.reserved:  # these are ordinary keys of database 0
-            continue
-
-        if bool(is_prefixed) != is_spread:
-            sums[number].add(1, *figures)
-        if is_prefixed and 0 in layout.spread:  # a node counts these keys in its database 0
-            sums[0].add(-1, *figures)
-    return b"".join([sums[number].line(number) for number in sorted(sums) if sums[number].keys > 0])

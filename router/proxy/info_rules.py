@@ -34,7 +34,7 @@ INFO: Final[dict[Rule, str]] = {
         used_memory*_human maxmemory maxmemory_human used_memory_peak_perc used_memory_dataset_perc
         allocator_frag_ratio rss_overhead_ratio mem_fragmentation_ratio grapevine_silent_primaries cmdstat_*
         db# namespace_* hit_ratio_* hitratio_* sampled_reads misses_* never_read_* eviction_age_seconds
-        compression_ratio user_* loading slave#
+        compression_ratio user_* loading slave# used_cpu_*
     """,
     "smallest": "rdb_last_save_time tiering_direct_io connected_slaves",
     "largest": """
@@ -75,7 +75,7 @@ INFO: Final[dict[Rule, str]] = {
         expired_stale_perc evicted_clients latest_fork_usec total_forks migrate_cached_sockets
         slave_expires_tracked_keys unexpected_error_replies total_error_replies total_reads_processed
         total_writes_processed acl_access_denied_* client_*_limit_disconnections eventloop_*
-        used_cpu_* errorstat_* latency_percentiles_usec_*
+        errorstat_* latency_percentiles_usec_*
         cluster_* grapevine_*
     """,
 }
@@ -89,12 +89,12 @@ CLIENT_LIST: Final[dict[Rule, str]] = {
     """,
 }
 
-# The fields with the rule `router` that are added up over the routers of one port (router/siblings/).
+# The router's own figures that are added up over the routers of one port (router/siblings/).
 OVER_ROUTERS: Final = """
     maxclients connected_priority_clients rejected_priority_connections total_connections_received
     total_commands_processed instantaneous_ops_per_sec instantaneous_*_kbps total_net_* rejected_connections
     evicted_clients unexpected_error_replies total_error_replies total_reads_processed total_writes_processed
-    acl_access_denied_* client_*_limit_disconnections used_cpu_sys used_cpu_user
+    acl_access_denied_* client_*_limit_disconnections used_cpu_*
 """
 
 _RULES: Final = {name: rule for rule, names in INFO.items() for name in names.split()}

@@ -46,6 +46,15 @@ def drop_in(tmp_path_factory):
         yield watched
 
 
+def fail_over(drop_in, client):
+    replica = wait_until(lambda: client.info().get("slave0"))
+    assert client.wait(1, 10_000) == 1
+    with drop_in.client(replica["port"]) as node:
+        wait_until(lambda: node.execute_command("CLUSTER", "FAILOVER"))
+        wait_until(lambda: node.info("replication")["role"] == "master")
+    wait_until(lambda: client.info().get("slave0", replica)["port"] != replica["port"])
+
+
 def test_the_usual_alerts_see_one_primary_and_its_replica(drop_in):
     samples = drop_in.scrape()
     assert sorted(labels["role"] for labels, _ in samples["instance_info"]) == ["master", "router", "slave"]
@@ -100,12 +109,40 @@ def test_resetstat_clears_the_saves_and_outlasts_a_failover(drop_in):
         client.config_resetstat()
         assert counters() == [0, 0, 0, 0]
 
-        replica_port = client.info()["slave0"]["port"]
-        with drop_in.client(replica_port) as replica:
-            replica.execute_command("CLUSTER", "FAILOVER")
-            wait_until(lambda: replica.info("replication")["role"] == "master")
+        fail_over(drop_in, client)
         assert client.delete("key") == 1
         assert counters()[1:] == [0, 0, 0]
+
+
+def test_a_failover_counts_no_call_twice(drop_in):
+    def calls():
+        return client.info("commandstats")["cmdstat_set"]["calls"]
+
+    with drop_in.client() as client:
+        client.config_resetstat()
+        for expected in (10, 20, 30):  # the first primary leads again in between
+            for number in range(10):
+                client.set("key", number)
+            assert calls() == expected
+            fail_over(drop_in, client)
+            assert calls() == expected
+
+
+def test_cpu_time_includes_that_of_the_commands(drop_in):
+    def spent_s(server, suffix=""):
+        fields = server.info("cpu")
+        return fields[f"used_cpu_user{suffix}"] + fields[f"used_cpu_sys{suffix}"]
+
+    with drop_in.client() as client:
+        (port,) = set(drop_in.nodes) - {client.info()["slave0"]["port"]}
+        with drop_in.client(port) as primary:
+            shown_before_s = [spent_s(client), spent_s(client, "_main_thread")]
+            before_s = spent_s(primary, "_main_thread")
+            while (work_s := spent_s(primary, "_main_thread") - before_s) < 0.3:
+                client.eval("for n = 1, 3000000 do end", 0)
+
+        assert spent_s(client) - shown_before_s[0] >= work_s - 0.001
+        assert spent_s(client, "_main_thread") - shown_before_s[1] >= work_s - 0.001
 
 
 @pytest.mark.extended

@@ -5,7 +5,7 @@ It reads the text where it lies, because an object for each of a report's 200 fi
 
 cimport cython
 from libc.stdint cimport int64_t, uint8_t
-from libc.stdlib cimport strtoll
+from libc.stdlib cimport strtod, strtoll
 from libc.string cimport memchr, memcmp, strlen
 
 from node.engine.memory.span cimport Span, span_bytes, span_of, span_to_int64
@@ -299,6 +299,31 @@ cdef class MemoryJoin(SectionJoin):
         return self.total("used_memory") + self.total("used_memory_overhead")
 
 
+# ----------------------------------------------------------------------------------------------------- cpu
+
+def summed_cpu(bytes own not None, list reports not None):
+    """The section `cpu`: the router's `own` times, and those of the primaries' reports."""
+    cdef Lines lines = Lines()
+    cdef Span rest = span_of_bytes(own)
+    cdef Line line
+    cdef double total_s
+    while _next_field(&rest, &line):
+        total_s = strtod(<const char *> line.value.at, NULL)
+        for report in reports:
+            total_s += _seconds(span_of_bytes(report), line.name)
+        lines.decimal(span_bytes(line.name).decode("latin-1"), total_s, 6)
+    return lines.text()
+
+
+# 0 if the report lacks this field. The line's end stops strtod.
+cdef double _seconds(Span rest, Span name) noexcept:
+    cdef Line line
+    while _next_field(&rest, &line):
+        if _same(line.name, name):
+            return strtod(<const char *> line.value.at, NULL)
+    return 0
+
+
 # -------------------------------------------------------------------------------------------- commandstats
 
 @cython.final
@@ -330,8 +355,24 @@ cdef int _add_calls(dict sums, Span rest, object counted) except -1:
     return 0
 
 
-def summed_commandstats(bytes own not None, list reports not None, forwarded not None):
-    """The steps that give the section `commandstats`. Of the primaries' lines, only the `forwarded` commands count."""
+cdef int _subtract_calls(dict sums, Span rest, object counted) except -1:
+    cdef Line line
+    cdef Calls row
+    while _next_field(&rest, &line):
+        name = span_bytes(line.name).removeprefix(b"replica_").decode("latin-1")
+        row = sums.get(name)
+        if row is not None and name in counted:
+            row.calls -= _count(line.value, "calls=")
+            row.spent_us -= _count(line.value, ",usec=")
+    return 0
+
+
+def summed_commandstats(bytes own not None, list reports not None, bytes of_replicas not None, forwarded not None):
+    """The steps that give the section `commandstats`. Of the primaries' lines, only the `forwarded` commands count.
+
+    Args:
+        of_replicas: their sections `replicacalls`.
+    """
     cdef dict sums = {}
     cdef Lines lines = Lines()
     cdef Calls row
@@ -339,7 +380,9 @@ def summed_commandstats(bytes own not None, list reports not None, forwarded not
     for report in reports:
         yield
         _add_calls(sums, span_of_bytes(report), forwarded)
+    _subtract_calls(sums, span_of_bytes(of_replicas), forwarded)
 
     for name, row in sums.items():
-        lines.command(name, row.calls, row.spent_us, row.rejected, row.failed)
+        if row.calls or row.rejected or row.failed:
+            lines.command(name, row.calls, row.spent_us, row.rejected, row.failed)
     return lines.text()
