@@ -15,8 +15,8 @@ from client.inspection.health import majority_trouble
 from client.inspection.node_view import NodeView, Views, observe_all
 from client.topology import Address
 from deploy.apply.cluster_file import ClusterFile
+from deploy.apply.facts import Cluster, Fleet, Host, Process, Source, Unit
 from deploy.apply.host_files import HostFolder, is_node, port_of
-from deploy.apply.planner import Cluster, Fleet, Host, Process, Source, Unit
 from deploy.apply.ssh import Ssh, Unreachable
 from deploy.following.side import Side, survey
 from deploy.following.switch_checks import is_fenced, is_held

@@ -1,208 +1,34 @@
 """Compares the file with the hosts and the cluster, and lists the steps between them. No I/O.
 
-A plan follows from these facts alone, so the run after an interrupted one plans what is left.
+A plan follows from the facts alone, so the run after an interrupted one plans what is left.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from enum import Enum, auto
 from typing import Final
 
 from client.topology import Address
+from deploy.apply.facts import Cluster, Fleet, Goal, Source
+from deploy.apply.steps import (
+    Clear,
+    DropFolder,
+    Follow,
+    ForgetRouters,
+    Provision,
+    RemoveHost,
+    RemoveNodes,
+    Restart,
+    Scale,
+    Step,
+    StopSource,
+    Switch,
+)
 from deploy.machines.layout import Member, seeds_of
-from gossip.shape import Shape
 
 VOTING_HOSTS_MIN: Final = 3  # with fewer, one host holds a majority of the voters
-
-
-@dataclass(frozen=True, slots=True)
-class Goal:
-    """What the file and the options ask for. `source_host`: the application's host of the source, or ''."""
-
-    members: Sequence[Member]
-    shape: Shape
-    source_host: str = ""
-    switches: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Unit:
-    """A process that a host has installed.
-
-    Attributes:
-        is_stale: it runs with other files than the goal's.
-        is_removed: it tells that the cluster has forgotten it.
-    """
-
-    name: str
-    kind: str
-    address: Address
-    runs: bool = True
-    answers: bool = True
-    is_stale: bool = False
-    is_removed: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Host:
-    """A host of the file, or one that an earlier run has provisioned.
-
-    Attributes:
-        obstacle: why it cannot be provisioned.
-        is_off: that is because it does not answer.
-        differences: what provisioning would change.
-    """
-
-    address: str
-    obstacle: str = ""
-    is_off: bool = False
-    differences: Sequence[str] = ()
-    units: Sequence[Unit] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Process:
-    """A member, as the cluster lists it. `is_only_copy`: its data would not outlast its end."""
-
-    kind: str
-    answers: bool = True
-    votes: bool = True
-    is_only_copy: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Cluster:
-    """A cluster that has slots.
-
-    Attributes:
-        shape: the one that it has reached; None while it changes, or if it has been told none.
-        no_majority: what to do if the voters have none.
-        follow_mode: `none`, `following` or `fenced`.
-    """
-
-    members: Mapping[Address, Process]
-    shape: Shape | None
-    no_majority: str = ""
-    follow_mode: str = "none"
-    has_keys: bool = False
-
-
-class Source(Enum):
-    NONE = auto()
-    SILENT = auto()
-    WRITABLE = auto()
-    FENCED = auto()
-
-
-@dataclass(frozen=True, slots=True)
-class Fleet:
-    """All facts. `obstacles`: further reasons to change nothing. `source_silence`: why it is SILENT."""
-
-    hosts: Mapping[str, Host]
-    cluster: Cluster | None = None
-    source: Source = Source.NONE
-    source_silence: str = ""
-    obstacles: Sequence[str] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Provision:
-    host: str
-    differences: tuple[str, ...]
-
-    def __str__(self) -> str:
-        return f"provision {self.host}: {', '.join(self.differences)}"
-
-
-@dataclass(frozen=True, slots=True)
-class Restart:
-    """Of those that are still stale by then."""
-
-    addresses: tuple[Address, ...]
-
-    def __str__(self) -> str:
-        return f"restart, one at a time: {', '.join(map(str, self.addresses))}"
-
-
-@dataclass(frozen=True, slots=True)
-class RemoveHost:
-    address: str
-    is_lost: bool
-
-    def __str__(self) -> str:
-        return f"remove {self.address} from the cluster{': it does not answer' * self.is_lost}"
-
-
-@dataclass(frozen=True, slots=True)
-class RemoveNodes:
-    addresses: tuple[Address, ...]
-
-    def __str__(self) -> str:
-        return f"remove the nodes {', '.join(map(str, self.addresses))} from the cluster"
-
-
-@dataclass(frozen=True, slots=True)
-class ForgetRouters:
-    def __str__(self) -> str:
-        return "remove the stopped routers from the cluster"
-
-
-@dataclass(frozen=True, slots=True)
-class Clear:
-    """Deletes processes that are no members."""
-
-    host: str
-    units: tuple[str, ...]
-
-    def __str__(self) -> str:
-        names = ", ".join(each.removesuffix(".service") for each in self.units)
-        return f"clear {self.host}: stop {names}, and delete their files"
-
-
-@dataclass(frozen=True, slots=True)
-class DropFolder:
-    host: str
-
-    def __str__(self) -> str:
-        return f"delete the files for {self.host} from the cluster's directory"
-
-
-@dataclass(frozen=True, slots=True)
-class Scale:
-    shape: Shape
-    forms: bool
-
-    def __str__(self) -> str:
-        return f"{'form' if self.forms else 'scale to'} {self.shape}"
-
-
-@dataclass(frozen=True, slots=True)
-class Follow:
-    def __str__(self) -> str:
-        return "copy the source, and follow its changes"
-
-
-@dataclass(frozen=True, slots=True)
-class Switch:
-    def __str__(self) -> str:
-        return "move the writes from the source to the cluster"
-
-
-@dataclass(frozen=True, slots=True)
-class StopSource:
-    host: str
-
-    def __str__(self) -> str:
-        return f"stop the source for good, so that the router on {self.host} takes its port"
-
-
-type Step = (
-    Provision | Restart | RemoveHost | RemoveNodes | ForgetRouters | Clear | DropFolder | Scale
-    | Follow | Switch | StopSource
-)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -286,9 +112,8 @@ class _Planner:
 
     def _cluster_refusals(self, cluster: Cluster) -> Iterator[str]:
         units = [each for name in self._wanted for each in self._fleet.hosts[name].units]
-        if cluster.no_majority and all(
-            each.answers for each in units
-        ):  # else provisioning may bring them back
+        may_return = not all(each.answers for each in units)  # provisioning starts them
+        if cluster.no_majority and not may_return:
             yield cluster.no_majority
             return
 
@@ -345,6 +170,8 @@ class _Planner:
             if obstacle := self._fleet.hosts[name].obstacle:
                 yield f"{name} keeps the cluster's secrets and its units: {obstacle}"
 
+        if self._fleet.source is Source.SILENT:
+            yield "the source does not answer. If its writes have moved, delete the line source"
         if len({each.zone for each in self._goal.members if each.is_on_voting_host}) < VOTING_HOSTS_MIN:
             yield f"with fewer than {VOTING_HOSTS_MIN} zones, the loss of one can stop the cluster"
 
@@ -485,7 +312,6 @@ class _Planner:
         if self._cluster is None or self._follows() or self._fleet.source is Source.WRITABLE:
             return False
         name = self._goal.source_host
-        has_late_router = (
-            name and name not in self._voting and self._fleet.hosts[name].address in self._member_hosts()
-        )
-        return self._cluster.has_keys or bool(has_late_router)
+        if name and name not in self._voting:  # only a run with --switch has given it a router
+            return self._fleet.hosts[name].address in self._member_hosts()
+        return self._cluster.has_keys

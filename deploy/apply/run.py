@@ -23,16 +23,20 @@ from client.topology import Address
 from deploy.apply.access import Access, access_in
 from deploy.apply.cluster_file import WHEELS, ClusterFile
 from deploy.apply.conversion import drop_options
+from deploy.apply.facts import Fleet, Goal
 from deploy.apply.host_files import host_folders, write_hosts, write_targets
 from deploy.apply.look import look
-from deploy.apply.planner import Clear, Fleet, Goal, Plan, Step, StopSource, make_plan
+from deploy.apply.planner import Plan, make_plan
 from deploy.apply.runner import Runner
+from deploy.apply.steps import Clear, Step, StopSource
 from deploy.following.side import Side
 from deploy.local.access.password import password_file, read_password
 from deploy.local.access.tls_files import ca_file
 from deploy.local.interrupts import until_interrupted
 from deploy.local.plan import PlanError
-from deploy.machines.member_config import hints_for_clients
+from deploy.machines.member_config import MANAGED, hints_for_clients
+from deploy.operations.rolling import describe_changes
+from node.config.config import Config
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
@@ -139,12 +143,12 @@ class Apply:
 
     async def _look(self, directory: Path) -> tuple[Fleet, list[str]]:
         earlier = access_in(self._file.directory)
+        before = earlier.config if earlier else None
         access = _existing_access(directory)
         with access.side().entered():
             source = await self._source(directory, access)
-            return await look(
-                self._file, host_folders(directory), source, earlier.config if earlier else None
-            )
+            fleet, notes = await look(self._file, host_folders(directory), source, before)
+        return fleet, [*notes, *_changed_parameters(before, access.config)]
 
     async def _source(self, directory: Path, access: Access) -> Side | None:
         """It gets a machine's certificate if it asks for one, as it does from the nodes."""
@@ -202,6 +206,13 @@ class Apply:
                 note(line)
         if plan.awaits_switch:
             note(f"the cluster follows its source. To move the writes: grapevine apply {file.path} --switch")
+
+
+def _changed_parameters(before: Config | None, after: Config) -> Iterator[str]:
+    """Compares the files of two routers, which may be those of different hosts."""
+    values = {name: text for name, text in after.shown().items() if name not in MANAGED}
+    if before is not None and (changes := describe_changes(before.shown(), values)):
+        yield f"parameters: {changes.removeprefix('; ')}"
 
 
 def _existing_access(directory: Path) -> Access:

@@ -20,7 +20,8 @@ from deploy.apply.access import member_of
 from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.host_files import host_folders
 from deploy.apply.look import look_at_hosts
-from deploy.apply.planner import (
+from deploy.apply.ssh import Ssh
+from deploy.apply.steps import (
     Clear,
     DropFolder,
     Follow,
@@ -34,7 +35,6 @@ from deploy.apply.planner import (
     StopSource,
     Switch,
 )
-from deploy.apply.ssh import Ssh
 from deploy.following.progress import await_copy
 from deploy.following.side import Layout, Side, survey
 from deploy.machines.removal import remove

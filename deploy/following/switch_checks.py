@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import secrets
 from contextlib import suppress
 from dataclasses import replace
@@ -125,15 +124,16 @@ async def is_fenced(server: Layout) -> bool:
 async def is_held(source: Layout) -> bool:
     """Whether its writes are paused, as a switch leaves a source that stops next. False in any doubt.
 
-    Redis 7 tells that only to a writer. So this deletes an absent key, and looks whether that waits.
+    A server tells that only to a writer. So a connection deletes an absent key, and has a name until then.
     """
     side, address = source.side, source.primaries[0].address
     name = f"grapevine-probe-{secrets.token_hex(8)}"
-    waiting = re.compile(rf" name={name} .* flags=\w*b".encode())
 
     async def write() -> None:
         with suppress(Refused):
-            await side.pipeline(address, [("CLIENT", "SETNAME", name), ("DEL", name)])
+            await side.pipeline(
+                address, [("CLIENT", "SETNAME", name), ("DEL", name), ("CLIENT", "SETNAME", "")]
+            )
         has_ended.set()
 
     has_ended = trio.Event()
@@ -143,7 +143,7 @@ async def is_held(source: Layout) -> bool:
         with suppress(Refused):
             while not (waits or has_ended.is_set()):
                 await trio.sleep(PROBE_S)
-                waits = waiting.search(await _clients_of(source)) is not None
+                waits = name.encode() in await _clients_of(source)
         nursery.cancel_scope.cancel()
     return waits
 

@@ -21,9 +21,9 @@ INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in 
 APP_CONFIG: Final = "app.conf"
 SENTINEL_PORT: Final = "sentinel-port"
 
-# Parameters that the shared file must not have, and what to use instead.
 CONTAINERS_MACHINE: Final = "host"  # the parameter `machine` of all containers of a Compose file
-_MANAGED: Final = {
+# Parameters that the shared file must not have, and what to use instead.
+MANAGED: Final = {
     **dict.fromkeys(("requirepass", "masterauth"), "write the password into the file `password`"),
     **dict.fromkeys(
         ("bind", "member-bind", "join", "cluster-announce-ip", "machine"),
@@ -70,8 +70,8 @@ def taken_ports(members: Sequence[Member]) -> set[int]:
 
 def check_shared(shared: Config, members: Sequence[Member]) -> None:
     """Raises PlanError if these parameters cannot be given to all members."""
-    for name in sorted(shared.given & _MANAGED.keys()):
-        raise PlanError(f"{name} cannot be set for all processes: {_MANAGED[name]}")
+    for name in sorted(shared.given & MANAGED.keys()):
+        raise PlanError(f"{name} cannot be set for all processes: {MANAGED[name]}")
     if is_outside_dir(shared.text("tiering-dir")):
         raise PlanError(
             "tiering-dir: a node may write only to its own directory. Use a relative path such as `tier`,"

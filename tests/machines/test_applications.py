@@ -164,9 +164,7 @@ def test_from_one_machine_to_three_and_back(site, request, has_password):
         (forth,) = blocks("three-machines", "Switch")
         if not has_password:
             assert "would be locked out" in station.run(forth, check=False)
-            station.run(
-                *blocks("three-machines", "Without a password", {"config set": "config set -f cluster.toml"})
-            )
+            station.run(*blocks("three-machines", "Without a password"))
         for place in ("4 -p 6379", "4 -p 7000", "1 -p 6380 --tls --insecure", "1 -p 7000 --tls --insecure"):
             assert "PONG" in station.run(f"redis-cli -h 10.0.0.{place} ping")
             assert "PONG" not in station.run(

@@ -93,7 +93,7 @@ def test_from_one_redis_to_a_larger_cluster(site):
         check()
 
         station.describe(cluster_file("several-machines", "Metrics"))
-        station.run(APPLY)
+        assert "parameters: http-port '0' -> '9121'" in station.run(APPLY)
         check()
         ((targets,),) = (
             each.values() for each in json.loads((station.home / "cluster.targets.json").read_text())

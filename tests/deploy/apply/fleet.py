@@ -5,10 +5,11 @@ operation needs, and `check` asserts what must hold at every moment.
 """
 
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from client.topology import Address
-from deploy.apply import planner
-from deploy.apply.planner import Cluster, Fleet, Goal, Host, Process, Source, Unit
+from deploy.apply import steps
+from deploy.apply.facts import Cluster, Fleet, Goal, Host, Process, Source, Unit
 from deploy.machines.layout import Layout, Member
 from gossip.shape import Shape
 
@@ -23,7 +24,7 @@ class Wish:
     source_host: str = ""
     has_source: bool = False
 
-    @property
+    @cached_property
     def members(self):
         return self.layout.members({host: host for host in self.layout.hosts})
 
@@ -108,27 +109,27 @@ class World:
     def effects(self, step, wish):
         """Yields after each effect."""
         match step:
-            case planner.Provision(host):
+            case steps.Provision(host):
                 yield from self._provision(host, wish)
-            case planner.Restart():
+            case steps.Restart():
                 yield from self._restart(wish)
-            case planner.RemoveHost(host):
+            case steps.RemoveHost(host):
                 yield from self._remove({at for at in self.members if at.host == host}, wish)
-            case planner.RemoveNodes(addresses):
+            case steps.RemoveNodes(addresses):
                 yield from self._remove(set(addresses), wish)
-            case planner.ForgetRouters():
+            case steps.ForgetRouters():
                 for at in [at for at in self.members if at not in self.installed and at.host not in self.off]:
                     del self.members[at]
                     yield
-            case planner.Clear(host, units):
+            case steps.Clear(host, units):
                 for at in [at for at, each in self.on(host).items() if each.member.unit in units]:
                     assert at not in self.members, "a member is cleared"
                     del self.installed[at]
                     yield
-            case planner.DropFolder(host):
+            case steps.DropFolder(host):
                 assert host in self.off or not self.on(host), "a host is forgotten with its processes"
                 self.folders.remove(host)
-            case planner.Scale():
+            case steps.Scale():
                 yield from self._reshape(set(), wish)
             case _:
                 self._take_over(step, wish)
@@ -195,16 +196,16 @@ class World:
 
     def _take_over(self, step, wish):
         match step:
-            case planner.Follow():
+            case steps.Follow():
                 assert (self.shape, self.has_keys, self.source) == (wish.shape, False, Source.WRITABLE)
                 self.follow_mode = "following"
                 self.has_keys = True
-            case planner.Switch():
+            case steps.Switch():
                 assert self.follow_mode == "following"
                 assert not wish.source_host or self.on(wish.source_host), "the applications have no router"
                 self.follow_mode = "none"
                 self.source = Source.FENCED
-            case planner.StopSource():
+            case steps.StopSource():
                 assert (self.follow_mode, self.source) == ("none", Source.FENCED)
                 self.source = Source.SILENT
 

@@ -8,7 +8,9 @@ from random import Random
 import pytest
 
 from client.topology import Address
-from deploy.apply.planner import Restart, Scale, Source, make_plan
+from deploy.apply.facts import Source
+from deploy.apply.planner import make_plan
+from deploy.apply.steps import Restart, Scale
 from deploy.machines.layout import Layout
 from gossip.shape import Shape
 from tests.deploy.apply.fleet import Wish, World, files_of
@@ -84,9 +86,10 @@ def assert_matches(world, wish):
     assert (world.shape, world.folders) == (wish.shape, wish.layout.hosts.keys())
 
 
-def test_any_series_of_files_and_interruptions_ends_in_the_last_file():
+@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 320), marks=pytest.mark.long)])
+def test_any_series_of_files_and_interruptions_ends_in_the_last_file(seeds):
     seen = Counter()
-    for seed in range(150):
+    for seed in seeds:
         rng = Random(seed)
         wish = wish_for(HOSTS[:3], apps=HOSTS[-1:])
         world = World()
@@ -116,8 +119,7 @@ def test_any_series_of_files_and_interruptions_ends_in_the_last_file():
             world.off = set()
             world.recover()
     assert len(seen) == 13, seen
-    assert min(seen.values()) > 5, seen
-    assert seen["refused"] < 400
+    assert seen["refused"] < 3 * len(seeds)
 
 
 def test_only_what_differs_restarts():

@@ -15,6 +15,7 @@ from deploy.following import switch as shell
 from deploy.following.actions import Sleep
 from deploy.following.sample import READS, SampledKey, choose, differences
 from deploy.following.side import Side, survey
+from deploy.following.switch_checks import is_held
 from deploy.following.switch_core import SwitchCore, SwitchOptions
 from tests.cluster.local import grapevine, running_cluster, up
 from tests.deploy.following.sides import ask, at, url
@@ -336,3 +337,16 @@ def test_large_values_of_every_type_may_disappear_before_the_comparison():
         assert len(trio.run(compare)) == 1 + len(READS)
         ask(other.port, "SET gone other-type")
         assert trio.run(compare) == []
+
+
+@pytest.mark.parametrize("kind", [Peer, NodeServer])
+def test_a_held_source_is_told_from_one_that_takes_writes(kind):
+    async def asks():
+        return await is_held(await survey(Side((at(source.port),))))
+
+    with kind() as source:
+        assert not trio.run(asks)
+        ask(source.port, "CLIENT PAUSE 60000 WRITE")
+        assert trio.run(asks)
+        ask(source.port, "CLIENT UNPAUSE")
+        assert not trio.run(asks)

@@ -8,10 +8,11 @@ import pytest
 from client.errors import Failed
 from client.follow_status import FollowStatus, LinkStatus, to_json
 from client.inspection.node_view import parse_view
+from client.resp import ErrorReply
 from client.topology import Address
 from deploy.following.actions import Done, Expired, Send, Survey
 from deploy.following.side import Layout, Side
-from deploy.following.switch_core import SwitchCore, SwitchOptions
+from deploy.following.switch_core import HOLD_MS, SwitchCore, SwitchOptions
 
 OLD, NEW = Side((Address("old", 1),)), Side((Address("new", 1),))
 END = 100
@@ -26,7 +27,7 @@ def node(side, port, offset=END, **changes):
     return replace(parse_view(Address(side.seeds[0].host, port), info, {}, (), ()), **changes)
 
 
-def changes_sent(link_offsets, replica_offset):
+def changes_sent(link_offsets, replica_offset, *, source_stops=False, can_pause=True):
     """Runs a switch. Returns the FOLLOW commands that change a side, as (host, subcommand)."""
     replica = node(NEW, 2, replica_offset, role="replica", primary_id="p")
     layouts = {
@@ -40,12 +41,19 @@ def changes_sent(link_offsets, replica_offset):
     def reply(host, words):
         if words[:2] == ("FOLLOW", "STATUS"):
             return to_json(statuses[host])
+        if words[0] == "CLIENT" and source_stops:
+            if not can_pause:
+                return ErrorReply("ERR syntax error")
+            sent.append((host, "HOLD" if HOLD_MS in words else words[1]))
         if words[0] == "FOLLOW":
             sent.append((host, words[1]))
             statuses[host] = FollowStatus("fenced" if words[1] == "FENCE" else "none", writes_to=str(NEW))
         return b"OK"
 
-    core, outcome = SwitchCore(OLD, NEW, SwitchOptions(timeout_s=1), Random(1)), None
+    core, outcome = (
+        SwitchCore(OLD, NEW, SwitchOptions(timeout_s=1, source_stops=source_stops), Random(1)),
+        None,
+    )
     for now_ms in range(0, 10_000, 10):
         try:
             action = core.step(outcome, now_ms)
@@ -71,3 +79,12 @@ def changes_sent(link_offsets, replica_offset):
 )
 def test_every_link_and_replica_must_have_the_last_write(link_offsets, replica_offset, writable):
     assert changes_sent(link_offsets, replica_offset) == [("old", "FENCE"), (writable, "STOP")]
+
+
+@pytest.mark.parametrize(
+    ("offset", "can_pause", "words"),
+    [(END, True, "PAUSE HOLD STOP"), (99, True, "PAUSE UNPAUSE"), (END, False, "FENCE STOP")],
+)
+def test_a_source_that_stops_next_is_held_if_it_can_pause(offset, can_pause, words):
+    sent = changes_sent((END, offset), END, source_stops=True, can_pause=can_pause)
+    assert [word for _, word in dict.fromkeys(sent)] == words.split()
