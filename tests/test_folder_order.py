@@ -10,7 +10,7 @@ from tests.support.import_graph import ROOT, imports
 
 # From the ground up. A file belongs to the longest entry that contains it.
 NODE = (
-    *("config", "version.py", "manual.py", "halting.py", "event_loop.py", "write_refusals.py"),
+    *("config", "version.py", "halting.py", "event_loop.py", "write_refusals.py"),
     *("kinds/change.py", "databases.py", "slot_databases.py", "command_facts.py", "command_table.py"),
     *("network", "acl", "recorders", "engine_factory.py", "namespaces", "snapshots", "shard_state.py"),
     *("replication", "persistence", "memory", "tiering", "slots", "cluster", "backups", "follow"),
