@@ -148,12 +148,10 @@ async def start(
         words += ["PASSWORD", side.login.password, *(["USER", side.login.user] if side.login.user else [])]
     if side.tls is not None:
         words += ["TLS", await trio.Path(side.ca_file).read_text() if side.ca_file else "SYSTEM"]
-    older = any(node.version.startswith("0.5.") for node in cluster.nodes)  # 0.5 lacks SKIP-TYPES and ACCEPT
-    if skip_types and older:
-        raise Failed(f"some nodes of {cluster.side} cannot leave keys behind: upgrade them first")
+
     if skip_types:
         words += ["SKIP-TYPES", ",".join(skip_types)]
-    if accepted and not older:
+    if accepted:
         words += ["ACCEPT", ",".join(sorted(accepted))]
     await send_follow(cluster, *words, *["USERS"] * users, *["REPLACE"] * replace)
 

@@ -37,7 +37,6 @@ from deploy.operations.rebalancing import room_warning
 from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch
 from deploy.operations.scale_remote import MORE, SHAPE_TIMEOUT_MS
 from gossip.shape import Shape
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
@@ -85,8 +84,7 @@ def _member_to_ask(found: Survey) -> NodeView:
     able = [each for each in found.elsewhere if each.role != "router"]
     if not able:
         raise Failed("no node on another machine answers")
-    # A primary that was cut off refutes its removal by 0.9 when it returns.
-    return min(able, key=lambda each: (not is_at_least(each.version, (0, 10)), not each.owned, each.loading))
+    return min(able, key=lambda each: (not each.owned, each.loading))
 
 
 @dataclass(frozen=True, slots=True)
