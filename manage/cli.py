@@ -216,17 +216,11 @@ def read_credentials(file: Path) -> Mapping[str, str]:
 
 
 def _credential(file: Path, profile: configparser.SectionProxy, name: str) -> str:
-    """One value, without quotes around it and without a comment after it.
-
-    Raises:
-        KeyError: the profile lacks it.
-        StartupError: no client could sign with it.
-    """
-    found = re.fullmatch(r"""(?:"([^"]+)"|'([^']+)'|([^\s"'#;][^"']*?))(?:\s+[#;].*)?""", profile[name])
-    value = found and (found[1] or found[2] or found[3])
-    if not value or not value.isprintable() or value[0] in "\u201c\u201d\u201e\u2018\u2019":
+    """Raises KeyError if the profile lacks the value, and StartupError if no client could sign with it."""
+    value = profile[name]
+    if not re.fullmatch(r"[!#-&(-~]+", value):  # printable ASCII without quotes and blanks
         raise StartupError(
-            f"--credentials {file}: {name} of [{profile.name}] is empty, or has stray quotes:"
+            f"--credentials {file}: {name} of [{profile.name}] is empty, or has quotes or a comment:"
             f" write {name} = VALUE"
         )
     return value

@@ -21,8 +21,6 @@ CONTAINERS: Final = "containers"  # in place of a host's name
 SUBNET: Final = "172.30.77.0/24"
 ROUTER_OFFSET: Final = 9  # the router's offset in the subnet; Docker takes the first addresses
 _HOST_NAME: Final = re.compile(r"(?![0-9.]+\Z)[a-z0-9]([a-z0-9-]{0,62}\.)*[a-z0-9-]{0,63}(?<![.-])")
-# `$(cat hosts.txt)` also passes the byte-order mark of UTF-8, or the two bytes of that of UTF-16.
-_BETWEEN_HOSTS: Final = re.compile("[,\ufeff\udcfe\udcff]")
 _ZONE: Final = re.compile(r"[\w.:-]{1,64}", re.ASCII)
 
 
@@ -204,7 +202,7 @@ def seeds_of(members: Sequence[Member]) -> list[Address]:
 def parse_tls_names(words: Sequence[str]) -> list[str]:
     """The DNS names and IP addresses in these words, as a certificate has them. Raises PlanError."""
     names = []
-    for word in _BETWEEN_HOSTS.sub(" ", " ".join(words)).split():
+    for word in " ".join(words).replace(",", " ").split():
         try:
             name = str(ip_address(word))
         except ValueError:
@@ -224,7 +222,7 @@ def parse_hosts(words: Sequence[str]) -> dict[str, str]:
         PlanError: a word is not a host, or a host is repeated.
     """
     zones: dict[str, str] = {}
-    for word in _BETWEEN_HOSTS.sub(" ", " ".join(words)).split():
+    for word in " ".join(words).replace(",", " ").split():
         host, equals, zone = word.partition("=")
         try:
             host = str(ip_address(host.removeprefix("[").removesuffix("]")))

@@ -1,12 +1,11 @@
-"""Splits a configuration file into lines and words, and rewrites it in its original encoding.
+"""Splits a configuration file into lines and words, and rewrites it.
 
-A file may have a byte-order mark, UTF-16 encoding (from PowerShell's `>`) or Windows line ends. All of these
-are read alike, and a rewrite preserves them. config_text.py makes the lines.
+A file is UTF-8, and may have a byte-order mark. A rewrite keeps its line ends.
+config_text.py makes the lines.
 """
 
 from __future__ import annotations
 
-import codecs
 import errno
 import hashlib
 import os
@@ -22,11 +21,6 @@ _FILE_BYTES_MAX: Final = 1 << 20  # a configuration file of more than 1 MB is so
 # White space as Redis knows it. Python's methods of `str` also take a no-break space and its like for that.
 BLANKS: Final = " \t\n\r\v\f"
 _WORD_ENDS: Final = " \t\n\r"
-_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
 
 
 class UnreadableFile(Exception):
@@ -39,13 +33,10 @@ class ConfigFile:
 
     Attributes:
         lines: without line ends. Invalid UTF-8 bytes become surrogates (`surrogateescape`).
-        mark: the byte-order mark it began with.
     """
 
     path: Path
     lines: tuple[str, ...]
-    mark: bytes = b""
-    encoding: str = "utf-8"
     line_end: str = "\n"
 
     @classmethod
@@ -55,14 +46,15 @@ class ConfigFile:
             UnreadableFile: the file is missing, too long, or not text.
         """
         try:
-            text, mark, encoding = _decode(path)
+            text = read_typed(path)
         except OSError as reason:
             raise UnreadableFile(f"{path}: {reason.strerror}") from reason
-        line_end = "\r\n" if "\r\n" in text else "\n" if "\n" in text or "\r" not in text else "\r"
+
+        line_end = next((each for each in ("\r\n", "\n", "\r") if each in text), "\n")
         lines = text.replace("\r\n", "\n").replace(line_end, "\n").split("\n")
         if lines[-1] == "":
             lines.pop()
-        return cls(path, tuple(lines), mark, encoding, line_end)
+        return cls(path, tuple(lines), line_end)
 
     def write(self, lines: list[str]) -> None:
         """Replaces the file by these lines, atomically: a crash leaves the old one or the new one.
@@ -73,8 +65,7 @@ class ConfigFile:
             OSError: it could not be written, or would be too long to be read again.
         """
         text = "".join(f"{line}{self.line_end}" for line in lines)
-        errors = "surrogateescape" if self.encoding == "utf-8" else "strict"
-        data = self.mark + text.encode(self.encoding, errors)
+        data = text.encode("utf-8", "surrogateescape")
         if len(data) > _FILE_BYTES_MAX:
             reason = f"longer than {_FILE_BYTES_MAX} bytes, so no process would read it"
             raise OSError(errno.EFBIG, reason, str(self.path))
@@ -82,14 +73,24 @@ class ConfigFile:
 
 
 def read_typed(path: Path) -> str:
-    """The text of a hand-written file, in any encoding that a configuration file may have.
+    """The text of a hand-written file, without byte-order marks.
 
     Invalid UTF-8 bytes become surrogates (`surrogateescape`).
 
     Raises:
         OSError: the file is missing, too long, or not text. `strerror` says which.
     """
-    return _decode(path)[0]
+    with path.open("rb") as stream:
+        data = stream.read(_FILE_BYTES_MAX + 1)
+
+    if len(data) > _FILE_BYTES_MAX:
+        reason = f"longer than {_FILE_BYTES_MAX} bytes; is this a configuration file?"
+        raise OSError(errno.EILSEQ, reason, str(path))
+    if b"\0" in data:
+        raise OSError(errno.EILSEQ, "not UTF-8 text, perhaps UTF-16: save it as UTF-8", str(path))
+
+    # Concatenated files have byte-order marks at the start of a line. Elsewhere one may be in a password.
+    return re.sub(r"(?<![^\r\n])\ufeff+", "", data.decode("utf-8", "surrogateescape"))
 
 
 def read_password_file(path: Path) -> str:
@@ -100,32 +101,8 @@ def read_password_file(path: Path) -> str:
     """
     password = read_typed(path).strip(BLANKS)
     if any("\udc80" <= char <= "\udcff" for char in password):
-        raise OSError(errno.EILSEQ, "not UTF-8 or UTF-16 text: save it as UTF-8", str(path))
+        raise OSError(errno.EILSEQ, "not UTF-8 text: save it as UTF-8", str(path))
     return password
-
-
-def _decode(path: Path) -> tuple[str, bytes, str]:
-    """The text without byte-order marks, the mark at its start, and its encoding."""
-
-    def not_text(reason: str) -> OSError:
-        return OSError(errno.EILSEQ, reason, str(path))
-
-    with path.open("rb") as stream:
-        data = stream.read(_FILE_BYTES_MAX + 1)
-    if len(data) > _FILE_BYTES_MAX:
-        raise not_text(f"longer than {_FILE_BYTES_MAX} bytes; is this a configuration file?")
-    mark, encoding = next(((mark, name) for mark, name in _MARKS if data.startswith(mark)), (b"", ""))
-    if not encoding:  # UTF-16 without a mark starts with an ASCII character, so one of two bytes is zero
-        zero_at = data[:2].find(b"\0")
-        encoding = "utf-8" if zero_at < 0 else ("utf-16-be", "utf-16-le")[zero_at]
-    try:
-        text = data[len(mark) :].decode(encoding, "surrogateescape" if encoding == "utf-8" else "strict")
-    except UnicodeDecodeError as reason:
-        raise not_text(f"not {encoding.upper()} text (byte {reason.start})") from None
-    if "\0" in text:
-        raise not_text("not a text file: it holds zeros")
-    # Concatenated files have byte-order marks at the start of a line. Elsewhere one may be in a password.
-    return re.sub(r"(?<![^\r\n])\ufeff+", "", text), mark, encoding
 
 
 def replace_file(path: Path, data: bytes) -> None:

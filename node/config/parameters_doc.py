@@ -27,8 +27,8 @@ all that are marked neither *at start* nor *per process*.
 
 The files of Redis and Valkey work, with `include` and [their other parameters](#the-rest-of-a-redisconf).
 As in Redis, a relative `include` starts at the `dir` that is set above it, or else in the current directory.
-The file may be UTF-8 or UTF-16, with or without a byte-order mark, and with any line endings;
-`CONFIG REWRITE` preserves these. In double quotes, `\\xHH` is any byte. Outside a UTF-8 character, write the
+The file is UTF-8, with or without a byte-order mark, and with any line endings, which
+`CONFIG REWRITE` keeps. In double quotes, `\\xHH` is any byte. Outside a UTF-8 character, write the
 bytes 80 to a0 and ad as `\\XHH`. `CONFIG REWRITE` fails if the next start would read something else. It
 writes the users of an included file only if they have changed.
 

@@ -102,7 +102,7 @@ def test_the_routers_of_a_machine_are_restarted_and_reduced(tmp_path):
 
 @pytest.mark.extended
 def test_a_local_cluster_names_the_address_that_other_machines_use(tmp_path):
-    (tmp_path / "password").write_bytes("secret\r\n".encode("utf-16"))
+    (tmp_path / "password").write_bytes("secret\r\n".encode("utf-8-sig"))
     up = ("up", "--detach", "--auth", "--shards", "1", "--replicas", "0", "--dir", str(tmp_path))
     own = hosts.host(1)
     with namespaces.machines(1), hosts.inside(1):

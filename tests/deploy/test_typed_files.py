@@ -1,6 +1,5 @@
 """Every file that a person types reads alike from every editor, and only given options override a file."""
 
-import codecs
 import os
 
 import pytest
@@ -23,9 +22,6 @@ KEY = "0f" * 32
 EDITORS = {
     "bom": lambda text: text.encode("utf-8-sig"),
     "windows": lambda text: text.replace("\n", "\r\n").encode(),
-    "powershell": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
-    "big-endian": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
-    "utf-16 without a mark": lambda text: text.encode("utf-16-le"),
     "no last line end": lambda text: text.rstrip().encode(),
 }
 CREDENTIALS = "[default]\naws_access_key_id = KEY\naws_secret_access_key = se/cr+et\n"
@@ -49,7 +45,7 @@ def test_a_file_reads_alike_from_every_editor(tmp_path, kind, editor):
     assert read(path) == plain
 
 
-@pytest.mark.parametrize("content", ["sésame".encode("latin-1"), b"\xff\xfes", b"abc\0def"])
+@pytest.mark.parametrize("content", ["sésame".encode("latin-1"), "secret".encode("utf-16"), b"abc\0def"])
 def test_a_password_that_is_no_text_is_refused_by_name(tmp_path, content):
     (tmp_path / "password").write_bytes(content)
     with pytest.raises(OSError, match=r"not .*text.*password"):
@@ -65,20 +61,18 @@ def test_a_password_that_was_typed_later_reaches_the_processes(tmp_path):
     assert (config.text("requirepass"), config.text("masterauth"), config.integer("hz")) == ("new", "new", 7)
 
 
-@pytest.mark.parametrize("form", ['"{}"', "'{}'", "{} # mine", "{}\t; mine", '"{}"  # "mine"', "{}  "])
 @pytest.mark.parametrize("indent", ["", "  "])
-def test_credentials_may_have_quotes_and_comments(tmp_path, form, indent):
+def test_credentials_may_have_comments_and_blanks_around_them(tmp_path, indent):
     path = tmp_path / "credentials"
     path.write_text(
-        f"# ours\n[default] # first\naws_access_key_id = {form.format('KEY')}\n"
-        f"{indent}aws_secret_access_key={form.format('se#cr;et')}\n"
+        f"# ours\n[default] # first\naws_access_key_id = KEY  \n{indent}aws_secret_access_key=se#cr;et\n"
     )
     assert read_credentials(path) == {"KEY": "se#cr;et"}
 
 
 @pytest.mark.parametrize(
     "text",
-    [CREDENTIALS.replace("se/cr+et", each) for each in ("", '"hush', "# hush", "“hush”")]
+    [CREDENTIALS.replace("se/cr+et", each) for each in ("", '"hush"', "hush # mine", "“hush”")]
     + ["aws_secret_access_key = hush\n", "[default]\nhush\n"],
 )
 def test_credentials_that_nobody_could_sign_with_are_refused_unquoted(tmp_path, text):

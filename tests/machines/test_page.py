@@ -92,7 +92,7 @@ def test_three_machines(site):
     # A changed wheel makes this an upgrade, too.
     station.describe(parameters={"maxmemory": "2gb"})
     station.rebuild_wheel()
-    (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-16"))
+    (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-8-sig"))
     before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
     with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
         assert station.run(APPLY).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9

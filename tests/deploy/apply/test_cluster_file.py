@@ -107,7 +107,7 @@ def test_the_highest_version_among_the_wheels_counts():
         write(wheel="*.whl")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_the_file_and_the_password_may_come_from_any_editor(encoding):
     password = 'pä "b" \\ #c'
     Path("secret").write_bytes(f"{password}\r\n".encode(encoding))

@@ -48,7 +48,7 @@ def test_machines_are_sent_to_apply(tmp_path, capsys):
 @pytest.mark.parametrize("password", ['a "b" \\ #c', "#first", "pässword"])
 def test_the_users_own_password_is_taken(tmp_path, password):
     (tmp_path / "cluster").mkdir()
-    (tmp_path / "cluster/password").write_bytes(f"{password}\r\n".encode("utf-16"))
+    (tmp_path / "cluster/password").write_bytes(f"{password}\r\n".encode("utf-8-sig"))
     assert main(["setup"]) == 0
     assert Config.load(tmp_path / "cluster/containers/7000.conf").text("requirepass") == password
 

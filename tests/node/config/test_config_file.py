@@ -11,14 +11,10 @@ import pytest
 from node.config.config import Config, ConfigError
 
 TEXT = "# Größe\nport 7001\nzone 'Zürich'\n\ntimeout 10\n"
-MARK, LITTLE, BIG = b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"
+MARK = b"\xef\xbb\xbf"
 WAYS: dict[str, Callable[[str], bytes]] = {
     "plain": str.encode,
     "with a mark": lambda text: MARK + text.encode(),
-    "of PowerShell": lambda text: LITTLE + text.replace("\n", "\r\n").encode("utf-16-le"),
-    "in UTF-16, the other order": lambda text: BIG + text.encode("utf-16-be"),
-    "in UTF-16 without a mark": lambda text: text.encode("utf-16-le"),
-    "the other order without a mark": lambda text: text.encode("utf-16-be"),
     "of Windows": lambda text: text.replace("\n", "\r\n").encode(),
     "of old Macs": lambda text: text.replace("\n", "\r").encode(),
     "with a comment in a code page": lambda text: "# Größe\n".encode("cp1252") + text.encode(),
@@ -34,7 +30,7 @@ def test_a_file_reads_and_is_rewritten_in_its_own_way(tmp_path: Path, way: str) 
     assert (config.integer("port"), config.text("zone"), config.integer("timeout")) == (7001, "Zürich", 10)
     config.set_many([("timeout", "33")])
     config.rewrite()
-    assert file.read_bytes() == WAYS[way](TEXT.replace("10", "33"))
+    assert file.read_bytes() == WAYS[way](TEXT.replace("10", "33")).removeprefix(MARK)
     assert Config.load(file).integer("timeout") == 33
 
 
@@ -47,8 +43,9 @@ def test_files_that_were_put_together_have_marks_in_the_middle(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("data", "says"),
     [
-        (b"\xff\xfeport 1\0", "node.conf: not UTF-16-LE text"),
-        (b"port 1\nzone \0\n", "node.conf: not a text file"),
+        (TEXT.encode("utf-16"), "node.conf: not UTF-8 text, perhaps UTF-16: save it as UTF-8"),
+        (TEXT.encode("utf-16-be"), "node.conf: not UTF-8 text, perhaps UTF-16"),
+        (b"port 1\nzone \0\n", "node.conf: not UTF-8 text"),
         (b"port 1\nzone Z\xfcrich\n", "node.conf:2: not UTF-8 text"),
         (b"port 7001 # mine\n", "node.conf:1: a comment needs a line of its own"),
         (b"#" * (1 << 20) + b"\n", "node.conf: longer than"),

@@ -54,7 +54,7 @@ def test_words_of_any_bytes_are_read_back(words):
 
 
 @settings(max_examples=30)
-@given(DATA.map(text_of), st.sampled_from(["utf-8", "utf-16"]), st.booleans())
+@given(DATA.map(text_of), st.sampled_from(["utf-8", "utf-8-sig"]), st.booleans())
 @example("two  spaces ", "utf-8", False)
 @example("5 5", "utf-8", True)
 def test_a_rewrite_keeps_each_parameter_that_takes_the_value(value, encoding, includes):
