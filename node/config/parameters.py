@@ -530,7 +530,7 @@ CLUSTER_PARAMETERS = (
         "cluster-announce-ip", _TEXT, "", not_shared=OWN_VALUE,
         doc="Address announced to clients and members, if it differs from the listening address (NAT,"
         " containers). Empty: the first address of `bind` that other machines can reach; for 0.0.0.0, the"
-        " address of the outgoing interface. For `grapevine up`, see docs/reference/launcher.md.",
+        " address of the outgoing interface. For `grapevine up`, see docs/operate/one-machine.md.",
     ),
     Parameter(
         "cluster-announce-port", _PORT, 0, not_shared=OWN_VALUE, per_process=True,
