@@ -35,7 +35,7 @@ FREED_PER_STEP: Final = 1 << 20
 def rehearse(
     source: BackupSource, order: RestoreOrder, primaries: Sequence[Primary], reporter: Reporter
 ) -> tuple[int, list[str]]:
-    """Returns the number of keys that the restore would bring, and a warning if they may not fit.
+    """Returns the number of keys that the restore would bring, and warnings about the room for them.
 
     Args:
         primaries: with the facts of BACKUP RESTORE CHECK.
@@ -64,11 +64,23 @@ def rehearse(
         check_key_count(part, decoder.key_count + decoder.expired_count + decoder.unwanted_count)
         keys += decoder.key_count
     scale.weigh()
-    doubts = [
-        _check_room(primary, sum(scale.slot_bytes[slot] for slot in slot_set(primary.ranges)))
-        for primary in primaries
-    ]
-    return keys, [each for each in doubts if each][:1]
+
+    needs = [(each, sum(scale.slot_bytes[slot] for slot in slot_set(each.ranges))) for each in primaries]
+    doubts = [_check_room(primary, needed_bytes) for primary, needed_bytes in needs]
+    warnings = [each for each in doubts if each][:1]
+
+    exposed = [str(each.address) for each, needed_bytes in needs if _may_lose_keys(each, needed_bytes, order)]
+    if exposed:
+        warnings.append(
+            f"{', '.join(exposed)} may have to delete the old keys before the new ones are whole. If the"
+            " restore fails then, they are lost. To keep a copy, first run grapevine backup"
+        )
+    return keys, warnings
+
+
+def deletes_first(primary: Primary, order: RestoreOrder) -> bool:
+    """Whether it empties the chosen databases before the load, as 0.12 does."""
+    return order.databases is not None and "spare-bytes" not in primary.facts
 
 
 def loaded_bytes(source: BackupSource) -> int:
@@ -110,6 +122,15 @@ def _check_room(primary: Primary, needed_bytes: int) -> str:
             " deleted the replaced ones"
         )
     return ""
+
+
+def _may_lose_keys(primary: Primary, needed_bytes: int, order: RestoreOrder) -> bool:
+    """Whether a failed restore may leave it without the keys that it was to replace."""
+    if not order.replaces:
+        return False
+    if "spare-bytes" in primary.facts:
+        return 0 <= primary.number("spare-bytes") <= needed_bytes
+    return deletes_first(primary, order) or primary.number("room-bytes") >= 0  # 0.12 does not tell
 
 
 class _Scale:

@@ -22,7 +22,7 @@ from node.backups.cluster_state import ClusterState
 from node.backups.dump import DumpStage, ShardDump
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.old_keys import set_databases_aside
-from node.backups.present_keys import check_present, room_bytes, room_bytes_max
+from node.backups.present_keys import check_present, room_bytes, room_bytes_max, spare_bytes
 from node.backups.restore import BadBackup, ShardRestore
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.backups.strays import stray_facts
@@ -287,6 +287,7 @@ class Backups:
             b"spread-is-set": int(engine.database_layout.isolated),
             b"room-bytes": room_bytes(engine, order),
             b"room-bytes-max": room_bytes_max(engine, order),
+            b"spare-bytes": spare_bytes(session, order),
         }
 
     def check_undisturbed(self) -> None:

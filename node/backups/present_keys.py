@@ -8,6 +8,7 @@ from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.databases import bytes_by_database, used_places
 from node.engine.requests.reply import CommandError
 from node.engine.scripts.functions import library_codes
+from node.memory.compression import loaded_bytes
 
 if TYPE_CHECKING:
     from node.backups.restore_order import RestoreOrder
@@ -59,6 +60,19 @@ def room_bytes(engine: Engine, order: RestoreOrder) -> int:
         return -1
     kept_bytes = sum(size for number, size in bytes_by_database(engine).items() if not order.covers(number))
     return max(0, limit_bytes - kept_bytes)
+
+
+def spare_bytes(session: Session, order: RestoreOrder) -> int:
+    """The memory that the restored keys may take beside the replaced ones; -1 if those are safe anyway.
+
+    A restore frees them at 7/8 of the limit. The last eighth below that is for its buffers, and for what
+    clients write until it begins.
+    """
+    engine = session.engine
+    limit_bytes = engine.evictor.limit_bytes
+    if not limit_bytes or not any(map(order.covers, _used_databases(session))):
+        return -1
+    return max(0, limit_bytes * 3 // 4 - loaded_bytes(engine.keyspace))
 
 
 def room_bytes_max(engine: Engine, order: RestoreOrder) -> int:

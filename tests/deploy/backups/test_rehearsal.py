@@ -32,6 +32,7 @@ REPLACE = RestoreOrder(replaces=True)
 def primaries(*rooms):
     """Two shards, as BACKUP RESTORE CHECK describes them. `rooms`: each one's memory, and its limit."""
     usual = {"cluster": 1, "databases": 1, "database-count": 3, "spread": "0", "spread-is-set": 1}
+    usual["spare-bytes"] = -1
     return [
         Primary(
             Address("shard", number),
@@ -75,6 +76,15 @@ def test_each_shard_needs_room_for_its_own_keys(source):
     for rooms, shard in ((((small, small), UNLIMITED), "shard:0"), ((UNLIMITED, (0, 0)), "shard:1")):
         with pytest.raises(Failed, match=f"does not fit: {shard}"):
             outcome(*rooms)
+
+
+@pytest.mark.parametrize(("databases", "exposed"), [(None, "shard:0"), (frozenset({1}), "shard:0, shard:1")])
+def test_a_member_of_0_12_keeps_no_single_database_and_does_not_tell_its_room(source, databases, exposed):
+    shards = primaries((1 << 30, 1 << 30), UNLIMITED)
+    for each in shards:
+        del each.facts["spare-bytes"]
+    _, [warning] = rehearse(source, replace(REPLACE, databases=databases), shards, Progress())
+    assert warning.startswith(f"{exposed} may have to delete the old keys")
 
 
 @pytest.mark.parametrize("is_guest", [False, True])

@@ -12,6 +12,7 @@ import trio
 
 from client.call import call_ok, connect
 from client.connection import NoAnswer
+from client.topology import parse_info
 from deploy.backups.backup import save
 from deploy.backups.restore import RestoreWish, restore
 from node.backups.cluster_state import ClusterState
@@ -33,6 +34,10 @@ async def failure_of(address, path, order, **wish) -> str:
     return reporter.failed.call_args.args[0] if status else ""
 
 
+async def full_syncs(address) -> int:
+    return int(parse_info(await call(address, "INFO stats"), address)["sync_full"])
+
+
 @pytest.mark.parametrize("fault", ["checksum differs", "does not fit", "database 2"])
 async def test_the_run_and_the_dry_run_refuse_before_they_delete(nursery, tmp_path, fault):
     _, old = await start_node(nursery, tmp_path)
@@ -48,6 +53,28 @@ async def test_the_run_and_the_dry_run_refuse_before_they_delete(nursery, tmp_pa
         for dry_run in (True, False):
             assert fault in await failure_of(new, tmp_path / "saved", order, dry_run=dry_run)
     assert await call(new, "KEYS *") == [b"mine"]
+
+
+async def test_the_question_says_whether_a_failure_may_lose_the_old_keys(nursery, tmp_path):
+    _, address = await start_node(nursery, tmp_path)
+    await pipeline(address, "SETRANGE large 6000000 x", "SELECT 1", "SET job 1")
+    await save(address, tmp_path / "saved", Mock())
+
+    async def warns(maxmemory, *databases):
+        await call_ok(address, "CONFIG", "SET", "maxmemory", maxmemory)
+        wish = RestoreWish(RestoreOrder(replaces=True, databases=frozenset(databases) or None))
+        declines = Mock(return_value=False)
+        await trio.to_thread.run_sync(
+            partial(restore, address, [tmp_path / "saved"], None, Mock(), wish=wish, accepts=declines)
+        )
+        return any("they are lost" in each.text for each in declines.call_args.args[0])
+
+    assert not await warns("0")
+    assert not await warns("40mb")
+    assert await warns("13mb")
+    assert not await warns("13mb", 1)
+    assert await warns("7mb", 1)  # another database fills the node
+    assert not await warns("7mb", 2)  # it has no keys to lose
 
 
 async def test_an_abandoned_restore_brings_back_keys_and_functions(nursery, tmp_path):
@@ -107,7 +134,7 @@ async def test_an_abandoned_restore_of_one_database_deletes_only_for_memory(nurs
     primary, replica = (node.engine for node in ours.nodes)
     await pipeline(ours.address, "SET {db1}page 1", "CLIENT PREFIX {db1}:", "SETRANGE job 4000000 x")
     await until(lambda: replica.keyspace.size(0) == 2)
-    offset = ours.nodes[0].replication.offset
+    syncs_before = await full_syncs(ours.address)
     if is_full:
         await call_ok(
             ours.address, "CONFIG", "SET", "maxmemory", primary.keyspace.memory()["used_bytes"] + 99_999
@@ -118,8 +145,12 @@ async def test_an_abandoned_restore_of_one_database_deletes_only_for_memory(nurs
         await link.request("BACKUP", "FILE", "partial")
         assert await link.request("BACKUP", "WRITE", b"REDIS0009\xfe\1\0\3new\1v") == b"OK"
     await until(lambda: not primary.loading and replica.keyspace.size(0) == primary.keyspace.size(0))
-    assert list(await contents(ours)) == [(0, b"{db1}page"), *[(1, b"job")] * (not is_full)]
-    assert (ours.nodes[0].replication.offset == offset) == (not is_full)
+    old_keys = [] if is_full else [(1, b"job")]
+    assert list(await contents(ours)) == [(0, b"{db1}page"), *old_keys]
+
+    await call_ok(ours.address, "SET", "later", "1")
+    await until(lambda: replica.keyspace.exists(0, b"later"))
+    assert (await full_syncs(ours.address) > syncs_before) == is_full
 
 
 @pytest.mark.extended
