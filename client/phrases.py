@@ -18,6 +18,7 @@ class Phrase(StrEnum):
     MADE_ANYWAY = "the cluster has made the change"  # an ERR with this beginning is no refusal
     SET_HALFWAY = "ERR CONFIG SET changed the primaries, but"
     WRITES_ELSEWHERE = "READONLY This cluster"  # it follows another, or is fenced
+    RESERVED_NAME = "ERR this key name is reserved"  # for the keys of a whole database
     NO_SIBLING = "ERR this router does not share that port"
 
     def is_in(self, reply: str | bytes) -> bool:

@@ -75,5 +75,6 @@ def test_the_phrases_stay_as_released_members_have_them() -> None:
         "the cluster has made the change",
         "ERR CONFIG SET changed the primaries, but",
         "READONLY This cluster",
+        "ERR this key name is reserved",
         "ERR this router does not share that port",
     ]

@@ -92,7 +92,7 @@ class KeyClient:
         await self._insist(lambda: self._connection(self._owner(0), database))
 
     async def exists(self, keys: Sequence[PickedKey]) -> list[Reply]:
-        """1 or 0 for each key, or the error NOPERM."""
+        """1 or 0 for each key, or an error that concerns only that key."""
         requests = [_Request(key, encode_command("EXISTS", key.name)) for key in keys]
         await self._insist(partial(self._send_all, requests, writes=False))
         return [each.reply for each in requests]
@@ -217,7 +217,9 @@ async def _refusal_of_size(node: Connection, key: PickedKey) -> ErrorReply | Non
 
 
 def _concerns_one_key(reply: ErrorReply) -> bool:
-    return reply.code in ("BUSYKEY", "OOM") or (reply.code == "NOPERM" and "to run the" not in reply.text)
+    if reply.code == "NOPERM":
+        return "to run the" not in reply.text
+    return reply.code in ("BUSYKEY", "OOM") or Phrase.RESERVED_NAME.is_in(reply.text)
 
 
 def _check(address: Address, reply: Reply) -> None:

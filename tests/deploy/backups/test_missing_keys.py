@@ -144,10 +144,8 @@ async def test_keys_that_do_not_fit_are_named_and_come_with_the_next_run(nursery
 
     await pipeline(address, "DEL small", "CONFIG SET maxmemory 1")
     status, text = await bring_back(address, saved)
-    assert (status, "1 already there; 1 refused. " in text, "small" in text, "OOM" in text) == (
-        1,
-        *[True] * 3,
-    )
+    assert status == 1
+    assert all(part in text for part in ("1 already there; 1 refused. ", "small", "OOM")), text
 
     await pipeline(address, "DEL large", "CONFIG SET maxmemory 0", "CONFIG SET proto-max-bulk-len 1mb")
     status, text = await bring_back(address, saved)
@@ -155,6 +153,19 @@ async def test_keys_that_do_not_fit_are_named_and_come_with_the_next_run(nursery
 
     await call(address, "CONFIG SET proto-max-bulk-len 512mb")
     assert await bring_back(address, saved) == (0, "restored 1 key; 1 already there")
+
+
+async def test_a_name_that_the_cluster_reserves_does_not_stop_the_others(nursery, tmp_path, saved):
+    _, address = await start_node(nursery, tmp_path)
+    await call(address, "MSET {db1}:taken 1 plain 2")
+    await save(address, saved, Mock())
+
+    ours = await start_layout(nursery, tmp_path, "0", shards=1)
+    status, text = await bring_back(ours.address, saved)
+    assert status == 1
+    assert text.startswith("restored 1 key; 1 refused")
+    assert "reserved for database 1" in text
+    assert list(await contents(ours)) == [(0, b"plain")]
 
 
 async def test_an_interrupted_run_is_finished_by_the_next(emptied, saved, monkeypatch):
