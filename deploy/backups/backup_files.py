@@ -243,11 +243,16 @@ def _ours(
     return BackupSource(str(directory), tuple(parts), manifest)
 
 
+def stored_bytes(source: BackupSource) -> int:
+    """How much of a backup is in a store."""
+    return sum(part.size_bytes for part in source.parts if isinstance(part.files, StoredFiles))
+
+
 def downloaded(
     source: BackupSource, copies: LocalCopies, progress: Callable[[str, float], None]
 ) -> BackupSource:
     """The same backup, which needs no store any more. It blocks, and raises as `SnapshotFile.pieces`."""
-    total_bytes = max(1, sum(part.size_bytes for part in source.parts))
+    total_bytes = max(1, stored_bytes(source))
     done_bytes = 0
 
     def count(piece_bytes: int) -> None:

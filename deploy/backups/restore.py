@@ -28,14 +28,14 @@ from client.topology import Address
 from deploy.backups.announcing import Announcement
 from deploy.backups.backup import Members, find_primaries
 from deploy.backups.backup_directory import unreachable_warnings
-from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum, downloaded
+from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum, downloaded, stored_bytes
 from deploy.backups.log_source import PartlyRestored, open_source
 from deploy.backups.rehearsal import deletes_first, rehearse
 from deploy.backups.users_and_settings import apply_state, check_users_last, missing_state, name_left_out
 from deploy.backups.verify import read_source
 from deploy.local.report import LEFT_OUT_MARK
 from node.backups.cluster_state import ClusterState
-from node.backups.local_copies import LocalCopies
+from node.backups.local_copies import LocalCopies, has_room_for
 from node.backups.manifest import Ranges, slot_set, write_slots
 from node.backups.primaries import Primary, all_learn, check_slots, close_all, first_failure
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
@@ -181,8 +181,12 @@ def _out_of_store(
     source: BackupSource, copies: LocalCopies, wish: RestoreWish, reporter: Reporter
 ) -> BackupSource:
     """While keys are replaced, clients wait and a full shard has no way back. So no store may fail then."""
-    if wish.dry_run or wish.order is None or not wish.order.replaces:
+    if wish.dry_run or wish.order is None or not wish.order.replaces or not stored_bytes(source):
         return source
+    if not has_room_for(stored_bytes(source)):
+        reporter.note(f"warning: TMPDIR has no room for {source.place}, so the load depends on the store")
+        return source
+
     try:
         return downloaded(source, copies, reporter.progress)
     except Failed as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import tempfile
 from collections.abc import Callable, Generator
 from contextlib import ExitStack
@@ -13,6 +14,17 @@ from node.backups.object_store import ObjectStore
 from node.config.s3_url import S3Url
 
 PIECE_BYTES: Final = 1 << 20
+
+
+def has_room_for(size_bytes: int) -> bool:
+    """Whether copies would leave as much free as they take.
+
+    In a pod, the only writable place is the volume to which a node writes the restored data.
+    """
+    try:
+        return 2 * size_bytes <= shutil.disk_usage(tempfile.gettempdir()).free
+    except FileNotFoundError:  # no directory is writable
+        return False
 
 
 class LocalCopies:

@@ -81,6 +81,18 @@ class _Retries:
         return random.uniform(self._pause_s / 2, self._pause_s)
 
 
+def _will_pass(response: Any, error: Exception | None) -> bool:
+    """Whether a request has failed for a passing reason. botocore gives either a response or an error."""
+    from botocore.exceptions import ConnectionError, HTTPClientError, SSLError  # noqa: PLC0415
+
+    if response is not None:
+        http, content = response
+        return http.status_code in _PASSING_STATUSES or content.get("Error", {}).get("Code") in _PASSING_CODES
+    if isinstance(error, SSLError) and "CERTIFICATE_VERIFY" in str(error):
+        return False
+    return isinstance(error, ConnectionError | HTTPClientError)
+
+
 class ObjectStore:
     """The store that the environment names. Threads may share it.
 
@@ -120,17 +132,7 @@ class ObjectStore:
         self, request_dict: Any, response: Any, caught_exception: Exception | None, **_: object
     ) -> float | None:
         """Goes on where botocore gives up: its pauses last a second in all, and all threads share a quota."""
-        from botocore.exceptions import ConnectionError, HTTPClientError, SSLError  # noqa: PLC0415
-
-        if response is None:
-            is_refused = isinstance(caught_exception, SSLError) and "CERTIFICATE_VERIFY" in str(
-                caught_exception
-            )
-            will_pass = isinstance(caught_exception, ConnectionError | HTTPClientError) and not is_refused
-        else:
-            code = response[1].get("Error", {}).get("Code")
-            will_pass = response[0].status_code in _PASSING_STATUSES or code in _PASSING_CODES
-        if not will_pass:
+        if not _will_pass(response, caught_exception):
             return None
         retries: _Retries = request_dict["context"].setdefault("grapevine", _Retries(self._attempts_max))
         return retries.pause_s()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import random
+import shutil
 import sys
 import tempfile
 import threading
@@ -268,6 +269,22 @@ async def test_keys_are_replaced_only_when_the_store_is_needed_no_more(
     proxy.requests.clear()
     proxy.fault = lambda _: "drop" if any(".rdb" in each for each in proxy.requests[:-1]) else ""
     assert (await replace_keys(), await ask(node, "GET", "key")) == (0, b"small")
+
+
+@pytest.mark.parametrize("disk", [Mock(return_value=Mock(free=100)), Mock(side_effect=FileNotFoundError)])
+async def test_a_backup_that_would_fill_the_disk_is_read_from_the_store(
+    node, url, key_file, monkeypatch, disk
+):
+    await save(node, url, Mock(), key_file)
+    await ask(node, "SET", "key", "newer")
+    monkeypatch.setattr(shutil, "disk_usage", disk)
+    monkeypatch.setattr(tempfile, "TemporaryFile", Mock(side_effect=AssertionError))
+
+    reporter = Mock()
+    wish = RestoreWish(RestoreOrder(replaces=True))
+    assert await in_thread(partial(restore, node, [url], None, reporter, key_file, wish=wish)) == 0
+    assert await ask(node, "GET", "key") == b"small"
+    assert "the load depends on the store" in reporter.note.call_args_list[0].args[0]
 
 
 async def test_missing_keys_come_from_an_encrypted_backup(node, url, key_file):
