@@ -93,7 +93,8 @@ class Kubeconfig(KubernetesClient):
 
 
 def _credentials_of(context: Context) -> Credentials:
-    cluster, user = context.cluster, context.user
+    cluster = context.cluster
+    user = context.user
     if not cluster.server.lower().startswith(("https://", "http://")):
         raise ValueError(f"the server of the context {context.name} is not a URL: {cluster.server!r}")
     authority = _pem(
@@ -118,13 +119,23 @@ def _credentials_of(context: Context) -> Credentials:
             _present(tls, certificate, key)
         if authorization:
             headers.append(("Authorization", authorization))
+
+    headers = [(name, _header_value(name, value)) for name, value in headers]
     return Credentials(tls, headers, cluster.tls_server_name, cluster.proxy_url or None, expires_s)
 
 
-def _pem(data: bytes, path: str, directory: Path) -> bytes:
+def _header_value(name: str, text: str) -> str:
+    """httpx would refuse a malformed value with an error that quotes it, and it may be a secret."""
+    if not text.strip().isprintable():
+        raise ValueError(f"the user's {name} has a line break or a control character")
+    return text.strip()
+
+
+def _pem(data: str, path: str, directory: Path) -> bytes:
+    """`data` is base64, which may have line breaks."""
     if data and path:
         raise ValueError(f"an entry has both the file {path} and its data: remove one")
-    return (directory / path).read_bytes() if path else data
+    return (directory / path).read_bytes() if path else base64.b64decode(data)
 
 
 def _trusting(authority: bytes, *, skips_check: bool) -> ssl.SSLContext:

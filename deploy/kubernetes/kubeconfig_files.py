@@ -33,7 +33,7 @@ class Cluster(_Section, frozen=True):
     tls_server_name: str = ""
     insecure_skip_tls_verify: bool = False
     certificate_authority: str = ""
-    certificate_authority_data: bytes = b""
+    certificate_authority_data: str = ""
     proxy_url: str = ""
     disable_compression: bool = False
     extensions: tuple[NamedValue, ...] = ()
@@ -56,9 +56,9 @@ class AuthProvider(_Section, frozen=True):
 
 class User(_Section, frozen=True):
     client_certificate: str = ""
-    client_certificate_data: bytes = b""
+    client_certificate_data: str = ""
     client_key: str = ""
-    client_key_data: bytes = b""
+    client_key_data: str = ""
     token: str = ""
     token_file: str = msgspec.field(default="", name="tokenFile")
     username: str = ""
@@ -138,7 +138,7 @@ def read_context(paths: Sequence[Path], name: str = "") -> Context:
 
 def _read(path: Path) -> _File:
     try:
-        content = yaml.safe_load(path.read_bytes())
+        content = next(yaml.safe_load_all(path.read_bytes()), None)  # kubectl ignores further documents
         return msgspec.convert({} if content is None else without_nulls(content), _File)
     except yaml.YAMLError:  # its text may quote a secret
         raise ValueError(f"{path} is not YAML") from None

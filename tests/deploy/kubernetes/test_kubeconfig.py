@@ -151,6 +151,13 @@ def test_paths_begin_at_the_file_of_their_entry(write):
     assert seen() == ["authorization: Bearer file-2", "server: meant"]
 
 
+def test_base64_may_be_wrapped_and_a_document_marker_may_end_the_file(write, authority):
+    wrapped = base64.encodebytes(Path(authority.file).read_bytes()).decode()
+    path = write(cluster={"certificate-authority": "", "certificate-authority-data": wrapped})
+    path.write_text(f"---\n{path.read_text()}\n---\n")
+    assert seen() == ["authorization: Bearer meant", "server: meant"]
+
+
 def test_an_empty_variable_means_the_default_file(write, tmp_path, monkeypatch):
     write().parent.rename(tmp_path / ".kube")
     monkeypatch.setenv("KUBECONFIG", "")
@@ -162,6 +169,7 @@ def test_an_empty_variable_means_the_default_file(write, tmp_path, monkeypatch):
     [
         ({"token": "old", "tokenFile": "token"}, ["authorization: Bearer file-0"]),
         ({"token": "old", "tokenFile": "gone"}, ["authorization: Bearer old"]),
+        ({"token": "pasted "}, ["authorization: Bearer pasted"]),
         ({"username": "a", "password": "b"}, ["authorization: Basic YTpi"]),
         ({"client-certificate": "user.crt", "client-key": "user.key"}, ["certificate"]),
         (program({"token": "run"}), ["authorization: Bearer run"]),
@@ -228,6 +236,7 @@ def test_a_program_runs_again_when_its_token_has_expired(write, tmp_path, year, 
         ({"cluster": {"insecure-skip-tls-verify": True}}, "remove one"),
         ({"cluster": {"certificate-authority-data": "YQ=="}}, "remove one"),
         ({"user": {"token": "a", "username": "b"}}, "remove one"),
+        ({"user": {"token": "two\nlines"}}, "Authorization has a line break or a control character$"),
         ({"user": {"tokenFile": "gone"}}, "No such file"),
         ({"user": program({}, command="./gone", installHint="Ask for it")}, "Ask for it"),
         ({"user": program({"token": "a"}, interactiveMode="Always")}, "needs a terminal"),
