@@ -70,8 +70,9 @@ def judge(wanted: Mapping[str, Any], datapoints: Mapping[int, float]) -> tuple[A
     ages = sorted(datapoints)[:periods]
     breaching = sum(compare(datapoints[age], threshold) for age in ages)
 
-    # Too few datapoints, which all breach, and no good one has followed in time.
-    is_overdue = 0 < breaching == len(ages) < needed <= ages[-1]
+    # With too few datapoints that all breach, a good one has `needed` periods from the oldest to follow.
+    all_breach = bool(ages) and breaching == len(ages)
+    is_overdue = all_breach and breaching < needed and ages[-1] >= needed
     if missing == "ignore" and (is_overdue or not ages):
         return None
     if missing == "missing" and not ages:

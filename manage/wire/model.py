@@ -70,7 +70,8 @@ class AwsService:
         how = self._pages.get(operation)
         if how is None:
             return result
-        limit_key, result_key = how.get("limit_key", ""), how["result_key"]
+        limit_key = how.get("limit_key", "")
+        result_key = how["result_key"]
         if not isinstance(result_key, str):
             if limit_key != "MaxRecords":
                 return result
