@@ -19,7 +19,7 @@ from deploy.apply.app_config import app_files
 from deploy.local.plan import PORT_MAX, PlanError
 from deploy.machines.directory import OWN_NAMES, default_settings
 from deploy.machines.layout import Layout, Member, parse_hosts, parse_tls_names
-from deploy.machines.member_config import check_shared, taken_ports
+from deploy.machines.member_config import APP_CONFIG, check_shared, taken_ports
 from deploy.urls import Url, parse_url
 from gossip.shape import Shape, ShapeError
 from node.config.config import Config, ConfigError
@@ -94,6 +94,11 @@ class ClusterFile:
     def directory(self) -> Path:
         return directory_of(self.path)
 
+    @property
+    def wheel_version(self) -> str:
+        """Empty without a wheel."""
+        return _version_of(self.wheel) if self.wheel else ""
+
 
 def directory_of(path: Path) -> Path:
     """Where the cluster of this file has its secrets. Raises PlanError."""
@@ -165,12 +170,16 @@ def _understood(path: Path, keys: Mapping[str, Any]) -> ClusterFile:
 
     source = _source(keys["source"]) if "source" in keys else None
     at_source = (host for host in layout.app_hosts if source and addresses[host] == _address_of(source.host))
+    source_host = next(at_source, "")
+    if source and source_host:
+        _check_source_port(source.port, layout.app_port, for_apps.get(source_host, {}))
+
     variables = {"PYTHON": keys.get("python", ""), "SOCKET_OWNER": keys.get("socket-owner", "")}
     pattern = beside("wheel")
     return ClusterFile(
         path, layout, members, shape, shared, frozenset(named.given), for_apps,
         wheel=pattern and _newest_wheel(pattern), password_file=beside("password-file"), source=source,
-        source_ca_file=str(beside("source-cacert") or ""), source_host=next(at_source, ""),
+        source_ca_file=str(beside("source-cacert") or ""), source_host=source_host,
         ssh_user=keys.get("ssh-user", ""), variables=variables,
     )  # fmt: skip
 
@@ -267,9 +276,25 @@ def _source(text: str) -> Url:
     return source
 
 
+def _check_source_port(port: int, app_port: int, files: Mapping[str, bytes]) -> None:
+    """After the switch, the router of the source's host must listen where the source did."""
+    ports = [app_port]
+    if files:
+        ports = [int(each) for each in re.findall(rb"(?m)^(?:tls-)?port (\d+)$", files[APP_CONFIG])]
+    if port not in ports:
+        raise PlanError(
+            f"source has port {port}, at which its host's router would not listen: add app-port = {port}, or"
+            " name a redis.conf with that port in [app-config]"
+        )
+
+
+def _version_of(wheel: Path) -> str:
+    return wheel.name.split("-")[1]
+
+
 def _newest_wheel(pattern: Path) -> Path:
     def version_of(wheel: Path) -> tuple[int, ...]:
-        return numbers_of(wheel.name.split("-")[1])
+        return numbers_of(_version_of(wheel))
 
     found = [Path(each) for each in sorted(glob.glob(f"{glob.escape(str(pattern.parent))}/{pattern.name}"))]
     wheels = [each for each in found if each.match(WHEELS) and zipfile.is_zipfile(each)]

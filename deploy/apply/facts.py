@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from client.inspection.finding import Finding
 from client.topology import Address
 from deploy.machines.layout import Member
 from gossip.shape import Shape
@@ -58,7 +59,7 @@ class Host:
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A member, as the cluster lists it. `is_only_copy`: its data would not outlast its end."""
+    """A member, as the cluster lists it. `is_only_copy`: its data would not outlast its restart."""
 
     kind: str
     answers: bool = True
@@ -85,17 +86,27 @@ class Cluster:
 
 class Source(Enum):
     NONE = auto()
-    SILENT = auto()
+    SILENT = auto()  # nothing listens there
+    LOCKED = auto()  # something does, and cannot be asked
     WRITABLE = auto()
     FENCED = auto()
 
 
 @dataclass(frozen=True, slots=True)
 class Fleet:
-    """All facts. `obstacles`: further reasons to change nothing. `source_silence`: why it is SILENT."""
+    """All facts.
+
+    Attributes:
+        source_silence: why it is SILENT or LOCKED.
+        source_is_empty: it has told that it has no keys.
+        obstacles: further reasons to change nothing.
+        harms: what the new parameters would do to the running cluster.
+    """
 
     hosts: Mapping[str, Host]
     cluster: Cluster | None = None
     source: Source = Source.NONE
     source_silence: str = ""
+    source_is_empty: bool = False
     obstacles: Sequence[str] = ()
+    harms: Sequence[Finding] = ()

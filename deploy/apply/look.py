@@ -11,22 +11,26 @@ import trio
 from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.app_hosts import app_routers
 from client.inspection.discovery import BUSY_TIMEOUT_MS, discover
+from client.inspection.finding import Finding
 from client.inspection.health import majority_trouble
 from client.inspection.node_view import NodeView, Views, observe_all
 from client.topology import Address
+from deploy.advice.parameter_checks import check_parameters
 from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.facts import Cluster, Fleet, Host, Process, Source, Unit
 from deploy.apply.host_files import HostFolder, is_node, port_of
 from deploy.apply.ssh import Ssh, Unreachable
-from deploy.following.side import Side, survey
+from deploy.following.side import Layout, Side, survey
 from deploy.following.switch_checks import is_fenced, is_held
 from deploy.machines.survey import LOST, ROUTERS_DOWN, listed_members
 from deploy.operations.rolling import is_loading, overridden
 from deploy.operations.stopping import finds_data_again, is_last_copy
+from gossip.releases import release_conflict
 from gossip.shape import Shape
 from node.config.cluster_parameters import why_not_shared
 from node.config.config import Config
 from node.config.redis_conf import BY_ANY_NAME
+from node.version import GRAPEVINE_VERSION, numbers_of
 
 SSH_AT_ONCE: Final = 8  # an sshd that is a jump host drops connections above 10
 
@@ -45,23 +49,22 @@ async def look(
         (each.address for host in hosts.values() for each in host.units), BUSY_TIMEOUT_MS
     )
     hosts = {name: _with_answers(host, seen) for name, host in hosts.items()}
-    fleet = Fleet(hosts)
 
+    obstacles = [*_release_conflicts(file, seen)][:1]
     views = (
         each for each in seen.values() if isinstance(each, NodeView) and each.ranges and not each.removed
     )
     if asked := min(views, key=lambda each: (not each.serving, each.role == "router"), default=None):
-        obstacles = [*await _overrides(file, asked.address), *_hidden_keys(file, before)]
-        fleet = replace(fleet, cluster=await _cluster_at(asked), obstacles=obstacles)
+        obstacles += [*await _overrides(file, asked.address), *_hidden_keys(file, before)]
+        cluster = await _cluster_at(asked, file.shared)
+        fleet = Fleet(hosts, cluster, obstacles=obstacles, harms=await _harms(file, before, seen))
     else:
-        fleet = replace(fleet, obstacles=list(_locked_out(seen))[:1])
+        obstacles += [*_locked_out(hosts, seen)][:1]
+        if not all(isinstance(each, NodeView) for each in seen.values()):  # a stopped cluster has its keys
+            obstacles += _hidden_keys(file, before)
+        fleet = Fleet(hosts, obstacles=obstacles)
 
-    if source is None:
-        return fleet, notes
-    try:
-        return replace(fleet, source=await _state_of(source, fleet.cluster)), notes
-    except Failed as error:
-        return replace(fleet, source=Source.SILENT, source_silence=str(error)), notes
+    return fleet if source is None else await _with_source(fleet, source), notes
 
 
 async def look_at_hosts(
@@ -114,15 +117,41 @@ def _with_answers(host: Host, seen: Views) -> Host:
     return replace(host, units=[told(each) for each in host.units])
 
 
-def _locked_out(seen: Views) -> Iterator[str]:
+def _locked_out(hosts: Mapping[str, Host], seen: Views) -> Iterator[str]:
     """Without a cluster in sight, a process that runs must tell that it has none."""
-    for address, view in seen.items():
-        if isinstance(view, str) and obstacle_of(view) is not Obstacle.REFUSED:
+    for unit in (each for host in hosts.values() for each in host.units):
+        view = seen[unit.address]
+        if isinstance(view, str) and (unit.runs or obstacle_of(view) is not Obstacle.REFUSED):
             remedy = "Open its port to this machine, and check the password and the CA in the directory"
-            yield f"{address} does not answer here ({view}). {'Wait for it' if is_loading(view) else remedy}"
+            if is_loading(view):
+                remedy = "Wait for it"
+            yield f"{unit.address} does not answer here ({view}). {remedy}"
 
 
-async def _cluster_at(asked: NodeView) -> Cluster:
+def _release_conflicts(file: ClusterFile, seen: Views) -> Iterator[str]:
+    """The files and the units are those of this release, so an older one cannot start with them."""
+    running = [each for each in seen.values() if isinstance(each, NodeView)]
+    versions = [file.wheel_version] if file.wheel else [each.version for each in running]
+    for version in versions:
+        if numbers_of(version)[:2] < numbers_of(GRAPEVINE_VERSION)[:2]:
+            yield (
+                f"the hosts would run Grapevine {version} with the files of {GRAPEVINE_VERSION}: name the"
+                " wheel of that version in the file"
+            )
+
+    for each in running:
+        if conflict := release_conflict(file.wheel_version, each.version, *each.address):
+            yield conflict
+
+
+async def _harms(file: ClusterFile, before: Config | None, seen: Views) -> list[Finding]:
+    earlier = {} if before is None else before.shown()
+    changed = {name: text for name, text in file.shared.shown().items() if text != earlier.get(name, text)}
+    return await check_parameters(seen, changed)
+
+
+async def _cluster_at(asked: NodeView, then: Config) -> Cluster:
+    """`then`: the parameters with which its nodes would restart."""
     _, seen = await discover(asked.address)
     views = [each for each in seen.values() if isinstance(each, NodeView) and not each.removed] or [asked]
     of_apps = app_routers(seen)
@@ -138,7 +167,9 @@ async def _cluster_at(asked: NodeView) -> Cluster:
 
     for each in views:
         kind = "router" if each.role == "router" else "node"
-        is_only_copy = is_last_copy(each, views) and not await finds_data_again(each.address, None)
+        is_only_copy = is_last_copy(each, views) and not await finds_data_again(
+            each.address, then.shown(), ()
+        )
         members[each.address] = Process(kind, votes=each.address not in of_apps, is_only_copy=is_only_copy)
 
     wanted = asked.shape
@@ -166,8 +197,18 @@ def _hidden_keys(file: ClusterFile, before: Config | None) -> Iterator[str]:
         )
 
 
-async def _state_of(source: Side, cluster: Cluster | None) -> Source:
-    found = await survey(source)
+async def _with_source(fleet: Fleet, source: Side) -> Fleet:
+    try:
+        found = await survey(source)
+        state = await _state_of(found, fleet.cluster)
+    except Failed as error:
+        (view,) = (await source.observe(source.seeds)).values()
+        is_gone = obstacle_of(view) in (Obstacle.REFUSED, Obstacle.TIMEOUT)
+        return replace(fleet, source=Source.SILENT if is_gone else Source.LOCKED, source_silence=str(error))
+    return replace(fleet, source=state, source_is_empty=not any(each.keys for each in found.primaries))
+
+
+async def _state_of(found: Layout, cluster: Cluster | None) -> Source:
     if found.is_grapevine:
         refuses_writes = found.primaries[0].info["grapevine_follow_mode"] != "none"
     else:

@@ -81,7 +81,13 @@ class _Planner:
         for name in self._wanted:
             host = self._fleet.hosts[name]
             if host.obstacle and not self._is_skipped(name):
-                yield f"{name}: {host.obstacle}{', or take it out of the file' * host.is_off}"
+                way_out = ", or take it out of the file" if host.is_off else ""
+                yield f"{name}: {host.obstacle}{way_out}"
+        for name in self._former:  # it would be forgotten with its units and the cluster's secrets
+            host = self._fleet.hosts[name]
+            if host.obstacle and host.address not in self._addresses and self._has_running_member(name):
+                yield f"{name} still runs, and cannot be cleared: {host.obstacle}"
+
         yield from self._fleet.obstacles
         yield from self._cluster_refusals(self._cluster) if self._cluster else self._doubts_about_cluster()
         yield from self._source_refusals()
@@ -148,12 +154,18 @@ class _Planner:
         if source is Source.NONE:
             if self._goal.switches:
                 yield "--switch moves the writes from a source, and the file names none"
+            elif self._follows() and (name := self._new_application_host()):
+                yield (
+                    f"the cluster follows a source, whose port the router on {name} could take: put the line"
+                    " source back, or end that with grapevine follow --promote"
+                )
         elif cluster and cluster.follow_mode == "fenced":
             yield "the cluster has handed its writes to another one: delete the line source"
-        elif source is Source.SILENT and not self._has_switched():
+        elif source in (Source.SILENT, Source.LOCKED) and not self._has_switched():
             yield (
                 f"the source cannot be copied: {self._fleet.source_silence}. It must listen at an address"
-                " that the machines reach (docs/operate/three-machines.md)"
+                " that the machines reach (docs/operate/three-machines.md). If its writes have moved, delete"
+                " the line source"
             )
         elif source is Source.FENCED and not self._has_switched() and not self._follows():
             yield "the source takes no writes, because another cluster has taken them over: name that one"
@@ -170,6 +182,8 @@ class _Planner:
             if obstacle := self._fleet.hosts[name].obstacle:
                 yield f"{name} keeps the cluster's secrets and its units: {obstacle}"
 
+        if self._awaits_stop() and not self._goal.switches:
+            yield "the source takes no writes, and still has the applications' port: add --switch to stop it"
         if self._fleet.source is Source.SILENT:
             yield "the source does not answer. If its writes have moved, delete the line source"
         if len({each.zone for each in self._goal.members if each.is_on_voting_host}) < VOTING_HOSTS_MIN:
@@ -181,7 +195,8 @@ class _Planner:
         is_deferred = self._is_source_host_deferred()
         hosts = [name for name in self._wanted if not (is_deferred and name == self._goal.source_host)]
         for name in hosts:
-            yield from () if self._is_skipped(name) else self._installs(name)
+            if not self._is_skipped(name):
+                yield from self._installs(name)
 
         if self._cluster is None:  # what else an interrupted run has left shows only in a cluster with slots
             yield Scale(self._goal.shape, forms=True)
@@ -269,16 +284,20 @@ class _Planner:
         if self._fleet.source is Source.NONE:
             return
         if self._has_switched():
-            if host and self._fleet.source is Source.FENCED:
+            if self._awaits_stop() and self._goal.switches:
                 yield StopSource(host)
             return
 
         if not self._follows():
             yield Follow()
-        if self._goal.switches:
-            yield from self._installs(host) if self._is_source_host_deferred() else ()
-            yield Switch()
-            yield from [StopSource(host)] if host else ()
+        if not self._goal.switches:
+            return
+
+        if self._is_source_host_deferred():
+            yield from self._installs(host)
+        yield Switch()
+        if host:
+            yield StopSource(host)
 
     def awaits_switch(self) -> bool:
         return self._fleet.source is not Source.NONE and not self._has_switched() and not self._goal.switches
@@ -293,10 +312,21 @@ class _Planner:
 
     def _is_skipped(self, name: str) -> bool:
         """Whether it is an application's host that is off."""
-        host = self._fleet.hosts[name]
-        runs = any(each.answers for at, each in self._members.items() if at.host == host.address)
         is_needed = name in self._voting or (name == self._goal.source_host and not self._has_switched())
-        return host.is_off and not runs and not is_needed
+        return self._fleet.hosts[name].is_off and not self._has_running_member(name) and not is_needed
+
+    def _has_running_member(self, name: str) -> bool:
+        address = self._fleet.hosts[name].address
+        return any(each.answers for at, each in self._members.items() if at.host == address)
+
+    def _new_application_host(self) -> str:
+        """One that has no router yet; '' if there is none."""
+        names = (each.host for each in self._goal.members if each.local_port)
+        hosts = self._fleet.hosts
+        return next((name for name in names if not (hosts[name].units or hosts[name].obstacle)), "")
+
+    def _awaits_stop(self) -> bool:
+        return bool(self._goal.source_host) and self._fleet.source is Source.FENCED and self._has_switched()
 
     def _follows(self) -> bool:
         return self._cluster is not None and self._cluster.follow_mode == "following"
@@ -309,9 +339,13 @@ class _Planner:
         return not self._fleet.hosts[name].units
 
     def _has_switched(self) -> bool:
-        if self._cluster is None or self._follows() or self._fleet.source is Source.WRITABLE:
+        if self._cluster is None or self._follows():
             return False
+        if self._fleet.source in (Source.WRITABLE, Source.LOCKED):
+            return False
+        if not (self._cluster.has_keys or self._fleet.source_is_empty):  # it was never copied
+            return False
+
         name = self._goal.source_host
-        if name and name not in self._voting:  # only a run with --switch has given it a router
-            return self._fleet.hosts[name].address in self._member_hosts()
-        return self._cluster.has_keys
+        is_deferred = name and name not in self._voting  # only a run with --switch gives it a router
+        return not is_deferred or self._fleet.hosts[name].address in self._member_hosts()

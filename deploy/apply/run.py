@@ -67,7 +67,7 @@ class Apply:
             fleet, plan = self._propose()
             if self._options.dry_run:
                 return 0
-            if not self._is_agreed(plan):
+            if not self._is_agreed(fleet, plan):
                 return 1
 
             drop_options(self._file.directory)
@@ -82,14 +82,15 @@ class Apply:
                     return status
                 taken.update(plan.steps)
                 fleet, plan = self._look_again(taken)
-                if not self._is_agreed(plan):
+                if not self._is_agreed(fleet, plan):
                     return 1
             self._conclude(plan, is_new=is_new)
             return 0
 
-    def _is_agreed(self, plan: Plan) -> bool:
-        destroys = any(isinstance(each, Clear) for each in plan.steps)
-        return not plan.steps or self._reporter.goes_on(destroys=destroys)
+    def _is_agreed(self, fleet: Fleet, plan: Plan) -> bool:
+        clears = any(isinstance(each, Clear) for each in plan.steps)
+        evicts = any(each.destroys for each in fleet.harms)
+        return not plan.steps or self._reporter.goes_on(destroys=clears or evicts)
 
     def _look_again(self, taken: Set[Step]) -> tuple[Fleet, Plan]:
         """Shows the steps that have turned up. Raises Failed if one that was taken has had no effect."""
@@ -127,7 +128,7 @@ class Apply:
             raise Failed("\n".join([*plan.refusals, "nothing was changed"]))
         for each in (*notes, *warnings):
             reporter.note(each.replace(str(draft), str(directory)))
-        for each in plan.warnings:
+        for each in (*plan.warnings, *map(str, fleet.harms)):
             reporter.warn(each)
         self._show(plan)
         if not plan.steps:
@@ -223,13 +224,15 @@ def _existing_access(directory: Path) -> Access:
 
 @contextmanager
 def _alone(path: Path) -> Iterator[None]:
-    """Keeps a second run away. The lock is on the file, because the first run has no directory yet."""
-    descriptor = os.open(path, os.O_RDONLY)
+    """Keeps a second run away. The lock is on the file's folder, because editors replace a file."""
+    descriptor = os.open(path.parent, os.O_RDONLY)
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise Failed(f"another grapevine apply is at work on {path}: wait for its end") from None
+            raise Failed(
+                f"another grapevine apply is at work in the folder of {path}: wait for its end"
+            ) from None
         yield
     finally:
         os.close(descriptor)

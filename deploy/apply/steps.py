@@ -33,7 +33,8 @@ class RemoveHost:
     is_lost: bool
 
     def __str__(self) -> str:
-        return f"remove {self.address} from the cluster{': it does not answer' * self.is_lost}"
+        line = f"remove {self.address} from the cluster"
+        return f"{line}: it does not answer" if self.is_lost else line
 
 
 @dataclass(frozen=True, slots=True)

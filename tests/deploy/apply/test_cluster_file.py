@@ -158,6 +158,7 @@ def test_the_file_and_the_password_may_come_from_any_editor(encoding):
         ({"tls-names": ["cache:6378"]}, "without a port"),
         ({"source": "10.0.0.4:6379"}, "source: write it as"),
         ({"source": "redis://127.0.0.1"}, "the machines cannot reach"),
+        ({"source": "redis://10.0.0.4:6390", "app-hosts": ["10.0.0.4"]}, "add app-port = 6390"),
         ({"password-file": "absent"}, "No such file"),
         ({"app-config": {"10.0.0.1": "redis.conf"}}, "name 10.0.0.1 in app-hosts"),
         ({"app-hosts": ["10.0.0.4"], "parameters": {"router-proxy-port": 0}}, "needs a proxy"),

@@ -8,9 +8,9 @@ from random import Random
 import pytest
 
 from client.topology import Address
-from deploy.apply.facts import Source
+from deploy.apply.facts import Host, Source
 from deploy.apply.planner import make_plan
-from deploy.apply.steps import Restart, Scale
+from deploy.apply.steps import Restart, Scale, StopSource
 from deploy.machines.layout import Layout
 from gossip.shape import Shape
 from tests.deploy.apply.fleet import Wish, World, files_of
@@ -180,16 +180,45 @@ def test_a_plan_that_cannot_work_has_no_step(off, wish, reason):
     ("source", "has_keys", "reason"),
     [
         (Source.SILENT, False, "cannot be copied"),
+        (Source.LOCKED, True, "cannot be copied"),
         (Source.FENCED, False, "takes no writes"),
         (Source.WRITABLE, True, "both the source and the cluster"),
     ],
 )
-def test_a_source_is_neither_stopped_nor_copied_in_doubt(source, has_keys, reason):
-    world = made(wish_for(HOSTS[:3]))
+@pytest.mark.parametrize("apps_before", [[], HOSTS[3:4]], ids=["a new host", "a host with a router"])
+def test_a_source_is_neither_stopped_nor_copied_in_doubt(source, has_keys, reason, apps_before):
+    world = made(wish_for(HOSTS[:3], apps=apps_before))
     world.source = source
     world.has_keys = has_keys
     wish = wish_for(HOSTS[:3], apps=HOSTS[3:4], has_source=True, source_host=HOSTS[3])
     assert reason in plan_for(world, wish, switches=True).refusals[0]
+
+
+def test_only_a_switch_stops_the_source_even_if_both_are_empty():
+    wish = wish_for(HOSTS[:3], apps=HOSTS[2:3], has_source=True, source_host=HOSTS[2])
+    fleet = replace(
+        made(replace(wish, has_source=False)).look(wish), source=Source.FENCED, source_is_empty=True
+    )
+
+    assert make_plan(wish.goal(switches=True), fleet).steps == [StopSource(HOSTS[2])]
+    waiting = make_plan(wish.goal(switches=False), fleet)
+    assert (waiting.steps, "add --switch" in waiting.warnings[0]) == ([], True)
+
+
+def test_the_source_cannot_leave_the_file_before_its_switch():
+    wish = wish_for(HOSTS[:3], apps=HOSTS[3:4], has_source=True, source_host=HOSTS[3])
+    world = made(wish, source=Source.WRITABLE)
+
+    assert "put the line source back" in plan_for(world, wish_for(HOSTS[:3], apps=HOSTS[3:4])).refusals[0]
+
+
+def test_a_running_host_is_not_forgotten_while_ssh_fails():
+    wish = wish_for(HOSTS[:3])
+    fleet = made(wish_for(HOSTS[:4])).look(wish)
+    fleet.hosts[HOSTS[3]] = Host(HOSTS[3], "Permission denied")
+
+    (refusal,) = make_plan(wish.goal(switches=False), fleet).refusals
+    assert refusal == "10.0.0.4 still runs, and cannot be cleared: Permission denied"
 
 
 def test_an_only_copy_gets_a_replica_before_it_restarts():
