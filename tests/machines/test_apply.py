@@ -72,7 +72,7 @@ def is_settled(station):
 
 @needs_units
 def test_from_one_redis_to_a_larger_cluster(site):
-    """The four tasks whose figures the manual gives."""
+    """A move, a new shard, metrics and an upgrade. Its pauses grow if other work takes the processors."""
     station, _ = site
     start_redis(station, "bind 127.0.0.1 10.0.0.4")
     (station.home / "password").write_text(PASSWORD)
