@@ -19,6 +19,7 @@ class Phrase(StrEnum):
     SET_HALFWAY = "ERR CONFIG SET changed the primaries, but"
     WRITES_ELSEWHERE = "READONLY This cluster"  # it follows another, or is fenced
     RESERVED_NAME = "ERR this key name is reserved"  # for the keys of a whole database
+    OUTCOME_UNKNOWN = "is unknown"  # in a proxy's ERR, when a node has not answered
     NO_SIBLING = "ERR this router does not share that port"
 
     def is_in(self, reply: str | bytes) -> bool:

@@ -76,5 +76,6 @@ def test_the_phrases_stay_as_released_members_have_them() -> None:
         "ERR CONFIG SET changed the primaries, but",
         "READONLY This cluster",
         "ERR this key name is reserved",
+        "is unknown",
         "ERR this router does not share that port",
     ]

@@ -32,7 +32,7 @@ RETRY_S: Final = 0.2
 REPLY_MS: Final = 60_000  # a node decodes a large value for seconds
 REPLICAS_WAIT_MS: Final = 2_000
 BULK_LIMIT_BYTES_MIN: Final = 1 << 20  # the lowest proto-max-bulk-len
-_PASSING: Final = (REFUSALS | {"UNBLOCKED", "TIMEOUT"}) - {"OOM", "NOPERM", "NOAUTH", "MISCONF"}
+_PASSING: Final = (REFUSALS | {"UNBLOCKED", "TIMEOUT", "UNKNOWN"}) - {"OOM", "NOPERM", "NOAUTH", "MISCONF"}
 _ASKING: Final = encode_command("ASKING")
 
 
@@ -121,11 +121,15 @@ class KeyClient:
                 return
 
     async def _find_primaries(self) -> None:
-        ranges: Sequence[SlotRange] = [SlotRange(0, SLOT_COUNT - 1, self._members.known[0], ())]
-        if not self._is_proxy:
+        if self._is_proxy:
+            proxy = self._members.known[0]
+            view = await observe(proxy, TIMEOUT_MS)
+            self._slots.learn([SlotRange(0, SLOT_COUNT - 1, proxy, ())])
+            self._replica_counts = {proxy: view.number("connected_slaves")}
+        else:
             ranges = await find_slot_ranges(self._members)
-        self._slots.learn(ranges)
-        self._replica_counts = {each.primary: len(each.replicas) for each in ranges}
+            self._slots.learn(ranges)
+            self._replica_counts = {each.primary: len(each.replicas) for each in ranges}
 
     def _owner(self, slot: int) -> Address:
         if (owner := self._slots.owner(slot)) is None:
@@ -195,8 +199,9 @@ class KeyClient:
             return
         reply = await node.request("WAIT", count, REPLICAS_WAIT_MS, timeout_ms=REPLY_MS)
         _check(node.address, reply)
-        if isinstance(reply, int):  # one that is away does not delay every batch
-            self._replica_counts[node.address] = reply
+        if isinstance(reply, int) and reply < count:
+            await node.request("PING")  # a proxy has closed the connection if a failover may have lost keys
+            self._replica_counts[node.address] = reply  # one that is away does not delay every batch
 
 
 async def _is_sharded(node: Connection) -> bool:
@@ -228,5 +233,6 @@ def _check(address: Address, reply: Reply) -> None:
         return
     is_following = Phrase.WRITES_ELSEWHERE.is_in(reply.text)
     is_demoted = reply.text.startswith("ERR WAIT cannot be used with replica")
-    will_pass = is_demoted or (reply.code in _PASSING and not is_following)
+    is_unanswered = Phrase.OUTCOME_UNKNOWN.is_in(reply.text)
+    will_pass = is_demoted or is_unanswered or (reply.code in _PASSING and not is_following)
     raise (NotYet if will_pass else Failed)(f"{address}: {reply.text}")

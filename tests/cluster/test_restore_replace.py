@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, contextmanager
@@ -97,6 +99,27 @@ def test_deleted_keys_come_back_into_full_shards_without_a_full_sync(cluster, tm
     assert sum(value is not None for values in saved for value in values) > 500
     assert (queue.llen("log"), full_syncs()) == (len(pushed), before)
     assert_replicas_agree(cluster)
+
+
+def test_missing_keys_come_through_a_proxy_although_the_primary_dies(tmp_path):
+    with running_cluster(tmp_path / "cluster", shards=1, replicas=2, restart=False) as cluster:
+        proxy = cluster.node(cluster.proxy_port)
+        proxy.eval("for n = 1, 50000 do redis.call('SET', KEYS[1] .. n, n) end", 1, "{a}")
+        run(cluster, "backup", "--to", tmp_path / "saved")
+        proxy.flushall()
+
+        [address] = cluster.primaries()
+        primary = cluster.node(address.port)
+        pid = cluster.pid(address.port)
+        words = ("--missing-only", "--from", str(tmp_path / "saved"), "--port", str(cluster.proxy_port))
+        with ThreadPoolExecutor() as pool:
+            restoring = pool.submit(grapevine, "restore", *words)
+            wait_until(primary.dbsize, within_s=60)
+            os.kill(pid, signal.SIGKILL)
+
+        done = restoring.result()
+        assert done.returncode == 0, done.stderr
+        assert proxy.dbsize() == 50_000
 
 
 @pytest.mark.parametrize("number", [0, 1])
