@@ -108,7 +108,7 @@ def test_from_one_redis_to_a_larger_cluster(site):
         assert "all 10 processes have restarted" in station.run(APPLY)
         check()
         running = station.run("ssh 10.0.0.2 ps -e -o args", quiet=True)
-        assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
+        assert (running.count(" /opt/grapevine-"), running.count(before)) == (3, 0), running
         assert is_settled(station)
 
 

@@ -97,7 +97,7 @@ def test_three_machines(site):
     with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
         assert station.run(APPLY).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
     running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
-    assert (running.count("/opt/grapevine-"), running.count(before)) == (3, 0), running
+    assert (running.count(" /opt/grapevine-"), running.count(before)) == (3, 0), running
     pid = station.run("ssh root@10.0.0.2 systemctl show --value -p MainPID grapevine@7000").strip()
     assert "AWS_REGION=here\0" in station.run(f"ssh root@10.0.0.2 cat /proc/{pid}/environ", quiet=True)
     cluster.whole(3, 3)
