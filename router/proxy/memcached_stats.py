@@ -13,15 +13,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.connection import NoAnswer
-from client.topology import Address
 from node.commands.arguments import SYNTAX_ERROR
 from node.config.service_parameters import OWN_PORT
 from node.engine.requests.reply import CommandError, Reply
 from node.memcached.port_figures import Figures, PortFigures, stat_lines
+from node.network.endpoints import member_address
 from node.network.member_pool import MemberPool
 from router.proxy.retries import gather
 
 if TYPE_CHECKING:
+    from client.topology import Address
     from gossip.service import Service
     from node.command_table import CommandSpec
     from node.config.config import Config
@@ -78,21 +79,25 @@ class RouterStats:
         others = self._others()
         self._pool.keep(others)
         self._last = {at: text for at, text in self._last.items() if at in others}
-        texts = [self._run(group), *await gather([partial(self._ask, each, group) for each in others])]
+
+        own = self._run(group)
+        of_others = await gather([partial(self._ask, each, group) for each in others])
+        texts = [own, *of_others]
         if group == _RESET:
             return of_nodes
         if group == b"conns":
             return stat_lines(_renumbered(texts))
 
-        nodes, routers = dict(_figures(of_nodes)), _joined(texts)
+        nodes = dict(_figures(of_nodes))
+        routers = _joined(texts)
         seconds = {name: _join(name, nodes[name], routers[name]) for name in SECONDS & nodes.keys()}
         return stat_lines((nodes | routers | seconds).items())
 
     def _others(self) -> list[Address]:
-        me = self._service.core.meta
+        host = self._service.core.meta.host
         members = self._service.topology.members.values() if self._is_shared else ()
-        beside = (each for each in members if each.kind == "router" and each.usable and each.host == me.host)
-        return [Address(each.host, each.port) for each in beside if each.port != me.port]
+        beside = (each for each in members if each.kind == "router" and each.usable and each.host == host)
+        return [member_address(each) for each in beside if each.id != self._service.id]
 
     async def _ask(self, address: Address, group: bytes) -> bytes:
         """Empty for a router of another port, or of an older release."""

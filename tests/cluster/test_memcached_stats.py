@@ -8,7 +8,9 @@ import pytest
 import redis
 
 from client.ports import free_port
+from deploy.local.record import read_record
 from tests.cluster.local import threaded_cache
+from tests.support.certificates import Authority
 from tests.support.memcached import Wire, needs_memcached, node, real_memcached
 from tests.support.waiting import wait_until
 
@@ -72,6 +74,24 @@ def test_a_node_counts_as_memcached():
 def test_the_routers_of_a_port_count_as_one_memcached(tmp_path):
     with threaded_cache(tmp_path, 2) as port:
         assert check(port)["threads"] == "2"
+
+
+@pytest.mark.extended
+def test_routers_with_both_kinds_of_port_ask_each_other_over_tls(tmp_path):
+    authority = Authority(tmp_path, "ca")
+    certificate, key = authority.vouch("member")
+    files = ("tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", authority.file)
+
+    with threaded_cache(tmp_path / "cache", 2) as port, ExitStack() as stack:
+        started = read_record(tmp_path / "cache").started
+        members = [stack.enter_context(redis.Redis(port=int(each.name.split("-")[1]))) for each in started]
+        for member in members:
+            member.execute_command("GRAPEVINE", "CONFIG", "LOCAL", *files, "tls-port", free_port())
+        for member in members:
+            member.execute_command("GRAPEVINE", "CONFIG", "LOCAL", "tls-cluster", "yes")
+
+        wires = [stack.enter_context(closing(Wire(port))) for _ in range(CLIENTS)]
+        wait_until(lambda: {stats(wire)["curr_connections"] for wire in wires} == {str(CLIENTS)})
 
 
 def test_redis_clients_do_not_count_and_either_reset_clears_the_evictions():
