@@ -198,13 +198,14 @@ class PrimaryReports:
         self._forget_counters(self._by_run.values())
 
     def _forget_counters(self, reports: Iterable[SectionTexts]) -> None:
-        """Drops the counters of these reports, and the former primaries. The next request asks for all."""
+        """Drops the counters of these reports and of the former primaries. The next request asks for all."""
         for report in reports:
             for name in WITH_COUNTERS - {"memory", "cpu"}:  # their sizes and times are still true
                 report.pop(name, None)
             report.pop("replicacalls", None)
 
-        self._by_run = {each: self._by_run[each] for each in self._run_at.values() if each in self._by_run}
+        for run in self._by_run.keys() - self._run_at.values():  # Redis's CPU time never falls
+            self._by_run[run] = {"cpu": self._by_run[run].get("cpu", b"")}
         self._whole_at_s = {}
 
     # --- joining --------------------------------------------------------------------------------------

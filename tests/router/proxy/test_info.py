@@ -124,6 +124,16 @@ async def test_counters_outlast_a_failover_but_not_a_reset(shards, autojump_cloc
     assert (await shards.info())["keyspace_hits"] == 0
 
 
+async def test_a_reset_keeps_the_cpu_time_of_a_former_primary(shards, autojump_clock):
+    """A monitor takes a counter that falls for a restart, and all that is left for new work."""
+    await shards.info()
+    shards.nodes[1], shards.ports[1] = Ours(), 3
+    before_s = float((await shards.info("cpu"))["used_cpu_user"])
+
+    shards.reports.reset()
+    assert float((await shards.info("cpu"))["used_cpu_user"]) >= before_s
+
+
 async def test_a_restart_is_noticed_though_other_sections_were_asked_for_first(shards, autojump_clock):
     await shards.info()
     shards.nodes[1] = Ours()
