@@ -242,6 +242,15 @@ def test_alerts_and_dashboard_are_those_of_deploy_monitoring() -> None:
         assert {**rule, "expr": unscoped} == original[name]
 
 
+def test_a_release_without_replicas_has_no_alert_that_would_always_fire() -> None:
+    def alerts(replicas: int) -> set[str]:
+        metrics = "metrics.serviceMonitor.enabled=true,metrics.prometheusRule.enabled=true"
+        rules = rendered(f"--set=replicasPerShard={replicas},{metrics}")["PrometheusRule/a-grapevine"]
+        return {rule["alert"] for group in rules["spec"]["groups"] for rule in group["rules"]}
+
+    assert alerts(1) - alerts(0) == {"GrapevineNoCopy", "GrapevineCannotLoseMachine"}
+
+
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")
 def test_prometheus_accepts_the_alerts_of_a_release(tmp_path: Path) -> None:
     file = tmp_path / "rules.yaml"

@@ -27,7 +27,7 @@ spec:
 {{- end }}
 {{- if $metrics.prometheusRule.enabled }}
 {{- $unknown := $metrics.prometheusRule.disabledAlerts }}
-{{- $disabled := empty $layout.replicas | ternary (append $unknown "GrapevineNoCopy") $unknown }}
+{{- $disabled := empty $layout.replicas | ternary (concat $unknown (list "GrapevineNoCopy" "GrapevineCannotLoseMachine")) $unknown }}
 {{- /* Without this filter, each release would also alert on other releases and on redis_exporter's metrics. */}}
 {{- $filtered := printf "${1}{namespace=%q,job=%q,${2}}" .Release.Namespace $name }}
 ---
