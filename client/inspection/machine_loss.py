@@ -43,11 +43,7 @@ def machine_loss(members: Views) -> MachineLoss:
 
 def loss_trouble(members: Views, loss: MachineLoss) -> str:
     """The problem of a cluster that does not survive; '' also if all its nodes were put on one machine."""
-    views = [each for each in members.values() if isinstance(each, NodeView)]
-    machines = {_machine(each) for each in views if each.role != "router"}
-    lost = {name for each in views for name in each.info.get("grapevine_lost_machines", "").split(",")}
-    machines |= {real_machine(unquote(name)) for name in lost if name}
-    if loss.is_survived is not False or len(machines) < 2:
+    if loss.is_survived is not False or len(_machines_of_nodes(members)) < 2:
         return ""
     return (
         f"the loss of one machine would stop the cluster: {loss.why}. It needs members on three machines,"
@@ -68,6 +64,16 @@ def zone_loss(members: Views) -> str:
     else:
         answer = f"yes: any one of {len(zones)}"
     return f"can I lose a zone? {answer}"
+
+
+def _machines_of_nodes(members: Views) -> set[str]:
+    """Of those that answer, and of those that are dead for so long that they are no longer listed."""
+    views = [each for each in members.values() if isinstance(each, NodeView)]
+    running = {_machine(each) for each in views if each.role != "router"}
+
+    names = {name for each in views for name in each.info.get("grapevine_lost_machines", "").split(",")}
+    lost = {real_machine(unquote(name)) for name in names if name}
+    return running | lost
 
 
 def _lost_shard(members: Views, views: Sequence[NodeView], place_of: Callable[[NodeView], str]) -> str:

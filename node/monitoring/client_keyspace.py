@@ -46,7 +46,7 @@ def client_keyspace(reports: list[bytes], layout: DatabaseLayout) -> bytes:
         if is_prefixed and is_spread and number != layout.reserved:  # these are ordinary keys of database 0
             continue
 
-        if bool(is_prefixed) != is_spread:
+        if bool(is_prefixed) != is_spread:  # a whole database has a prefix, and a spread one has none
             sums[number].add(1, *figures)
         if is_prefixed and 0 in layout.spread:  # a node counts these keys in its database 0
             sums[0].add(-1, *figures)

@@ -37,7 +37,9 @@ class ReplicaCalls:
         """The node is a primary from now on."""
         if self._as_primary is None:
             return
-        counts = self._as_replica = self._counts() - self._as_primary
+
+        counts = self._counts() - self._as_primary
+        self._as_replica = counts
         self._as_primary = None
 
         names = sorted({name for name, _ in counts})
