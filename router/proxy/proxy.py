@@ -315,6 +315,7 @@ class Proxy:
         }
         self._gatherers = gatherers(self._scripts, self._batches, self._dump) | self._monitoring.gatherers()
         self._watch_hot_keys(shares_ports=siblings is not None)
+        config.on_change("tls-cluster", lambda _: self._route_anew(), now=False)
 
     def _watch_hot_keys(self, *, shares_ports: bool) -> None:
         """A router sees neither the writes nor the invalidations that pass through its siblings."""
@@ -433,6 +434,11 @@ class Proxy:
         for address in routes.unheard - self._unheard if self.states.has_links else ():
             self._caught.note_cut(str(address))
         self._unheard = routes.unheard
+
+    def _route_anew(self) -> None:
+        """The routes name the nodes' plain ports or their TLS ports, and the topology may not change soon."""
+        if self._topology is not None:
+            self.apply_topology(self._topology)
 
     def apply_settings(self) -> None:
         """Takes the clients of a database that has changed its kind along. Call it after each decision."""

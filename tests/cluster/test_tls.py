@@ -17,7 +17,7 @@ from redis.sentinel import Sentinel
 from client.ports import free_ports
 from deploy.local.processes import is_alive
 from deploy.local.record import read_record
-from tests.cluster.local import grapevine, process
+from tests.cluster.local import grapevine, launched, process
 from tests.support.certificates import Authority
 from tests.support.waiting import wait_until
 
@@ -215,6 +215,28 @@ def test_a_running_cluster_learns_tls(tmp_path: Path) -> None:
         wait_until(
             lambda: not there.ping() or moved(there) == str(nodes[0]), "there is no such port any more"
         )
+
+
+def test_a_proxy_moves_to_the_tls_ports_with_tls_cluster(tmp_path: Path) -> None:
+    ca = Authority(tmp_path, "ca")
+    certificate, key = ca.vouch("member")
+    files = ("tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", ca.file)
+    node_port, router_port, node_tls_port, router_tls_port = free_ports(4)
+    options = ("--shards=1", "--replicas=0", f"--port={node_port}", f"--router-port={router_port}")
+
+    with (
+        launched(tmp_path / "cluster", *options, "--router-mode=proxy"),
+        redis.Redis(port=node_port) as node,
+        redis.Redis(port=router_port, socket_timeout=30) as proxy,
+    ):
+        for member, tls_port in ((proxy, router_tls_port), (node, node_tls_port)):
+            member.execute_command("GRAPEVINE", "CONFIG", "LOCAL", *files, "tls-port", tls_port)
+        wait_until(lambda: str(node_tls_port) in str(proxy.execute_command("GRAPEVINE", "CLUSTER", "SHARDS")))
+
+        for member in (node, proxy):
+            member.execute_command("GRAPEVINE", "CONFIG", "LOCAL", "tls-cluster", "yes")
+        assert proxy.blpop(["empty"], 0.01) is None  # it needs a new connection to the node
+        assert f"127.0.0.1:{node_tls_port}" in {each["laddr"] for each in node.client_list()}
 
 
 def known(client: redis.Redis) -> int:
