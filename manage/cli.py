@@ -218,7 +218,9 @@ def read_credentials(file: Path) -> Mapping[str, str]:
 def _credential(file: Path, profile: configparser.SectionProxy, name: str) -> str:
     """Raises KeyError if the profile lacks the value, and StartupError if no client could sign with it."""
     value = profile[name]
-    if not re.fullmatch(r"[!#-&(-~]+", value):  # printable ASCII without quotes and blanks
+    is_quoted = value.startswith(tuple("\"'\u201c\u201d\u201e\u2018\u2019"))
+    has_comment = re.search(r"(^|\s)[#;]", value)
+    if not value or is_quoted or has_comment:
         raise StartupError(
             f"--credentials {file}: {name} of [{profile.name}] is empty, or has quotes or a comment:"
             f" write {name} = VALUE"

@@ -65,9 +65,9 @@ def test_a_password_that_was_typed_later_reaches_the_processes(tmp_path):
 def test_credentials_may_have_comments_and_blanks_around_them(tmp_path, indent):
     path = tmp_path / "credentials"
     path.write_text(
-        f"# ours\n[default] # first\naws_access_key_id = KEY  \n{indent}aws_secret_access_key=se#cr;et\n"
+        f"# ours\n[default] # first\naws_access_key_id = KEY  \n{indent}aws_secret_access_key=se#c r;et\n"
     )
-    assert read_credentials(path) == {"KEY": "se#cr;et"}
+    assert read_credentials(path) == {"KEY": "se#c r;et"}
 
 
 @pytest.mark.parametrize(
