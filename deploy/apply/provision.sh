@@ -197,8 +197,9 @@ for file in etc/gossip.keys etc/*; do
     case $file in *.crt) install -m 600 "$file" "/etc/grapevine/.${file#etc/}" ;; esac
 done
 systemctl daemon-reload
+# Only root may read a digest, which would confirm a guess of the password.
 while read -r unit digest; do
-    has_digest "$unit" "$digest" || echo "GRAPEVINE_FILES=$digest" >"/etc/grapevine/$(name_of "$unit").digest"
+    has_digest "$unit" "$digest" || (umask 077 && echo "GRAPEVINE_FILES=$digest" >"/etc/grapevine/$(name_of "$unit").digest")
 done <units
 
 for unit in $changed; do systemctl try-restart "$unit"; done

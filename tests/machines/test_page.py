@@ -95,7 +95,8 @@ def test_three_machines(site):
     (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-8-sig"))
     before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
     with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
-        assert station.run(APPLY).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 9
+        # The plan names the change, and so does each restart.
+        assert station.run(APPLY).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 1 + 9
     running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
     assert (running.count(" /opt/grapevine-"), running.count(before)) == (3, 0), running
     pid = station.run("ssh root@10.0.0.2 systemctl show --value -p MainPID grapevine@7000").strip()
