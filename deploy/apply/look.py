@@ -36,13 +36,17 @@ SSH_AT_ONCE: Final = 8  # an sshd that is a jump host drops connections above 10
 
 
 async def look(
-    file: ClusterFile, folders: Mapping[str, HostFolder], source: Side | None, before: Config | None
+    file: ClusterFile,
+    folders: Mapping[str, HostFolder],
+    source: Side | None,
+    before: Config | None,
+    after: Config,
 ) -> tuple[Fleet, list[str]]:
     """Returns the facts, and the hosts' notes for the user. The task has the cluster's login.
 
     Args:
         folders: as the file wants them, and those of the hosts that it has lost.
-        before: a router's configuration from the last run.
+        before, after: a router's configuration from the last run, and from this one.
     """
     hosts, notes = await look_at_hosts(file, folders)
     seen = await observe_all(
@@ -57,7 +61,7 @@ async def look(
     if asked := min(views, key=lambda each: (not each.serving, each.role == "router"), default=None):
         obstacles += [*await _overrides(file, asked.address), *_hidden_keys(file, before)]
         cluster = await _cluster_at(asked, file.shared)
-        fleet = Fleet(hosts, cluster, obstacles=obstacles, harms=await _harms(file, before, seen))
+        fleet = Fleet(hosts, cluster, obstacles=obstacles, harms=await _harms(before, after, seen))
     else:
         obstacles += [*_locked_out(hosts, seen)][:1]
         if not all(isinstance(each, NodeView) for each in seen.values()):  # a stopped cluster has its keys
@@ -144,9 +148,9 @@ def _release_conflicts(file: ClusterFile, seen: Views) -> Iterator[str]:
             yield conflict
 
 
-async def _harms(file: ClusterFile, before: Config | None, seen: Views) -> list[Finding]:
+async def _harms(before: Config | None, after: Config, seen: Views) -> list[Finding]:
     earlier = {} if before is None else before.shown()
-    changed = {name: text for name, text in file.shared.shown().items() if text != earlier.get(name, text)}
+    changed = {name: text for name, text in after.shown().items() if text != earlier.get(name, text)}
     return await check_parameters(seen, changed)
 
 

@@ -148,7 +148,7 @@ class Apply:
         access = _existing_access(directory)
         with access.side().entered():
             source = await self._source(directory, access)
-            fleet, notes = await look(self._file, host_folders(directory), source, before)
+            fleet, notes = await look(self._file, host_folders(directory), source, before, access.config)
         return fleet, [*notes, *_changed_parameters(before, access.config)]
 
     async def _source(self, directory: Path, access: Access) -> Side | None:

@@ -53,7 +53,8 @@ def test_a_copy_counts_by_the_files_that_its_next_start_loads(seen, tmp_path, pa
 @pytest.mark.parametrize(("maxmemory", "evicts"), [("2gb", False), ("2mb", True)])
 def test_a_limit_below_the_data_is_a_harm(seen, tmp_path, maxmemory, evicts):
     before = described(tmp_path, 'maxmemory = "1gb"').shared
-    harms = trio.run(look._harms, described(tmp_path, f'maxmemory = "{maxmemory}"'), before, seen)
+    after = described(tmp_path, f'maxmemory = "{maxmemory}"').shared
+    harms = trio.run(look._harms, before, after, seen)
     assert any(each.destroys for each in harms) == evicts
 
 
