@@ -23,9 +23,9 @@ from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from tests.support.peers import SYSTEM, needs
 from tests.support.views import node_views
 
-# The runner adds these to any command, but for --tls and the password's file (test_access_options.py).
+# The runner adds these to any command, but for --tls and the files (test_access_options.py, test_apply.py).
 COMMON = "--help --dir --host --port --url --user -a --no-auth-warning --dry-run --yes"
-COMMON += " --tls --cacert --cert --key --password-file"
+COMMON += " --tls --cacert --cert --key --password-file --file"
 LEFT_OUT = {
     "the lifecycle's own events run it": "recover follow enable-cluster",
     "it changes no cluster": "top console completion setup node router pod manage chaos bench",
@@ -33,6 +33,8 @@ LEFT_OUT = {
     " up--cluster-mode up--primary-port up--reader-port up--sentinel-port up--memcached-port scale--nodes"
     " up--at-rest-encryption up--no-restart up--log-bytes-max up--restore",
     "it needs several machines (test_machine_routines.py)": "drain remove",
+    "tests/machines/test_apply.py": "apply",
+    "tests/deploy/backups/test_missing_keys.py": "restore--missing-only restore--match",
     "it is --set from a file": "up--config restart--config",
     "it needs processes that no launcher has": "restart--exec rebalance--use-empty",
     "it runs until Ctrl-C": "scale--auto scale--min scale--max scale--memory scale--load scale--after"

@@ -35,6 +35,7 @@ def test_only_long_lived_connections_are_opened_by_hand() -> None:
         "client/call.py",
         "client/connection.py",  # one for each node of a ClusterClient
         "deploy/backups/announcing.py",  # an announcement lasts as long as its connection
+        "deploy/backups/key_client.py",  # kept open for all keys of a restore
         "node/backups/primaries.py",  # a backup lasts as long as its connections
         "node/network/member_requests.py",  # kept open between requests
     }, "use call, call_ok or connect of client/call.py"

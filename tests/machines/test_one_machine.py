@@ -152,7 +152,7 @@ def test_backups(local):
     station.run("grapevine up --detach --fork --set appendonly=yes --set aof-timestamp-enabled=yes")
     local.fill()
     local.ask("acl setuser shop on nopass")
-    backup, verify, new, restore, replace = commands("backup", "Backup")
+    backup, verify, new, restore, replace, missing = commands("backup", "Backup")
     now = time.gmtime()
     values = {"03:00-05:00": f"{now.tm_hour:02}:00-{(now.tm_hour + 2) % 24:02}:00", "DIR": "copied"}
     today = f"automatic-{time.strftime('%F', now)}"
@@ -178,6 +178,11 @@ def test_backups(local):
         for command in (replace, *commands("backup", "Replacing keys")):
             station.succeeds(f"{command.partition('#')[0].strip()} --yes")  # there is no terminal to ask at
         assert "shop" in local.ask("acl users")
+        local.check_keys()
+
+        local.at_each("redis-cli FLUSHALL", "primary")
+        station.succeeds(*commands("backup", "Bringing back deleted keys"))
+        station.succeeds(missing.replace("user:*", "*"))
         local.check_keys()
 
 

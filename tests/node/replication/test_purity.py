@@ -33,6 +33,7 @@ SHELLS = (
     "replicator",
     "manager",
     "received_requests",
+    "replica_calls",
     "replica_databases",
     "replica_of",
     "report",
