@@ -8,13 +8,20 @@ from contextlib import contextmanager
 from gossip.slots import slot_of
 from tests.cluster.local import LocalCluster
 from tests.cluster.slot_moves import until_over
+from tests.support.waiting import wait_until
 
 
 def copies_of(cluster: LocalCluster, key: str) -> list[int]:
     """The ports of its primary and its replica."""
+    slot = slot_of(key.encode())
+
+    def listed() -> list[int]:
+        rows = cluster.node(cluster.port).execute_command("CLUSTER SLOTS")
+        ports = next([node[1] for node in row[2:]] for row in rows if row[0] <= slot <= row[1])
+        return ports if len(ports) > cluster.replicas else []
+
     cluster.whole()
-    rows = cluster.node(cluster.port).execute_command("CLUSTER SLOTS")
-    return next([node[1] for node in row[2:]] for row in rows if row[0] <= slot_of(key.encode()) <= row[1])
+    return wait_until(listed, "a node has heard that the replica is in sync")
 
 
 def id_of(cluster: LocalCluster, port: int) -> bytes:
