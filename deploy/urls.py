@@ -24,6 +24,7 @@ def parse_url(text: str) -> Url:
         found = parts.port or URL_PORT
     except ValueError:
         parts, found = urlsplit(""), 0
+
     # A password with / ? or # ends the authority early, and a part of it would be taken for the host.
     cut_short = "@" in parts.path + parts.query + parts.fragment
     if parts.scheme not in ("redis", "rediss") or not parts.hostname or cut_short:
@@ -31,6 +32,7 @@ def parse_url(text: str) -> Url:
             "write it as rediss://user:password@host:port, and percent-encode the password: %2F for /, %40"
             " for @, %3F for ?, %23 for #, %25 for %, %5B and %5D for brackets"
         )
+
     database = dict(parse_qsl(parts.query)).get("db", parts.path.strip("/"))
     return Url(
         parts.scheme == "rediss",

@@ -68,22 +68,26 @@ class Runner:
                 await self._provision(host)
             case Restart():
                 return await self._restart()
+
             case RemoveHost(host):
                 return await self._remove(host, ())
             case RemoveNodes(addresses):
                 return await self._remove(", ".join(map(str, addresses)), addresses)
             case ForgetRouters():
                 await self._forget_routers()
+
             case Clear(host, units):
                 await self._on(host, "installed.sh", "clear", *units)
             case DropFolder(host):
                 (self.file.directory / host / "units").unlink()  # from here on it is no host's folder
                 shutil.rmtree(self.file.directory / host)
+
             case Scale(shape):
                 address = await member_of(self.cluster)
                 return await want(
                     address, shape.shards, shape.replicas, self.reporter, self.stop, dry_run=False
                 )
+
             case Follow():
                 return await self._follow("start", FollowOptions(no_wait=True)) or await self._await_copy()
             case Switch():

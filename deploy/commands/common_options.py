@@ -47,6 +47,7 @@ def add_common_options(parser: Parser) -> None:
         dry_run=False, yes=False, password=None, cluster_directory=None, cluster_file=None,
         skips_cluster_here=False, is_address_from_file=False,
     )  # fmt: skip
+
     for name, each in command_parsers(parser):
         each.set_defaults(changes=name in CHANGING)
         if name.partition(" ")[0] in TALKING:
@@ -64,6 +65,7 @@ def add_common_options(parser: Parser) -> None:
                 f" {CLUSTER_FILE}, if it has been applied and no other cluster is here or named)",
             )  # fmt: skip
             each.add_argument("--no-auth-warning", action="store_true", help="do not warn about -a")
+
         if name in CHANGING:
             if not each.has_option("--dry-run"):
                 each.add_argument(

@@ -144,12 +144,14 @@ class _Removal:
         """Raises Failed, NoAnswer or Interrupted. The cluster then returns to its shape."""
         leaving = {await _id_of(each): each for each in self.found.here}
         await self._want(self.before, ())  # a cluster of pods refuses this, before anything has changed
+
         try:
             for member_id, address in self.found.dead.items():
                 await self._forget(member_id, address)
             for member_id in self.found.lost:
                 for view in self.found.remembering(member_id):
                     await call_ok(view.address, "CLUSTER", "FORGET", member_id, timeout_ms=SHAPE_TIMEOUT_MS)
+
             # The members would fail over too, but while the voters change: clients may then wait a lease.
             for machine in {each.place.machine for each in self.found.here}:
                 failovers = [
@@ -158,6 +160,7 @@ class _Removal:
                     if each.primary.id in leaving and each.successor.id not in leaving
                 ]
                 await fail_over(failovers, self.reporter, self.stop, dry_run=False)
+
             await self._want(self.after, list(leaving))
             views = await self._wait_for_shape()
             await hand_over_backups(
@@ -168,6 +171,7 @@ class _Removal:
         except Failed, Interrupted:
             await self._end_with(self.before)
             raise
+
         try:
             for member_id, view in sorted(leaving.items(), key=lambda each: each[1].role != "router"):
                 await self._forget(member_id, view.address)
@@ -175,11 +179,13 @@ class _Removal:
                     await self._drain_router(view.address)
         finally:
             await self._end_with(self.after)
+
         self.reporter.note(
             f"{self.machine} is removed{': you can shut it down' if self.found.is_whole_machine else ''}"
         )
         if (missing := self.after.nodes - self._nodes_left) > 0:
             self.reporter.warn(f"replicas missing: {missing}. Add a machine, and run grapevine scale")
+
         with suppress(Interrupted):  # the machine is gone, and `grapevine rebalance` does the rest
             await repair_placement(self.asked.address, self.reporter, self.stop, dry_run=False)
             await spread_primaries(self.asked.address, self.reporter, self.stop, dry_run=False)
