@@ -195,6 +195,7 @@ cdef class Poller:
         cdef uint64_t ignored
         if tag == TIMER_TAG:
             read(self._timer_fd, &ignored, 8)
+            self.timer_ms = 0  # it is off now, although the turn may have looked at its deadlines too early
         return 0
 
     cdef int keep_spare(self) noexcept:

@@ -446,7 +446,7 @@ cdef class Pump(Inflow):
             self._release(self._closed_in_halt.pop())
 
         self.resume_behind_halt()
-        self.poller.wake()  # the turns of the halt have swallowed the wake-ups of the disk's threads and the timer
+        self.poller.wake()  # the turns of the halt have swallowed the wake-ups of the disk's threads
         return 0
 
     def close_all(self, str reason="the server is stopping"):

@@ -3,6 +3,7 @@
 The tests count slices and take no time: a busy machine makes every slice longer, and changes no count.
 """
 
+import select
 import socket
 import time
 from contextlib import ExitStack
@@ -10,10 +11,10 @@ from contextlib import ExitStack
 import pytest
 
 from client.resp import encode_command
-from node.engine.requests.engine import Engine
 from node.engine.requests.reply import OK
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
+from tests.support.oracle import Ours
 from tests.support.pumps import make
 from tests.support.waiting import wait_until
 
@@ -26,7 +27,7 @@ class Clients:
 
     def __init__(self, stack):
         self.stack, self.slices, self.during_slice = stack, [], lambda: None
-        engine = Engine(hash_key=b"k" * 16, clock_ms=1_000)
+        engine = Ours().engine
         engine.add_command(make("quick", 1, lambda _session, _args: OK))
         engine.add_command(make("long", 1, self._work))
         engine.add_command(make("steps", 1, lambda session, _: session.reply_in_steps(self._steps(session))))
@@ -103,6 +104,29 @@ def test_a_slow_client_alone_is_served_at_once(clients):
     alone.send(encode_command(b"LONG"))
     clients.turn()
     assert alone.recv(100) == b"+OK\r\n"
+
+
+def test_a_timeout_that_ends_during_the_last_long_work_is_answered(clients):
+    def next_event():
+        assert select.select([clients.pump], [], [], 10)[0]
+
+    def outlast_the_timeout():
+        if len(clients.slices) == 3 and not select.select([waiter], [], [], 0)[0]:
+            next_event()
+
+    waiter, worker = clients.connect(), clients.connect()
+    waiter.send(encode_command("BLPOP", "list", "0.1"))
+    clients.finish()
+
+    clients.during_slice = outlast_the_timeout
+    worker.send(encode_command(b"LONG") * 3)
+    clients.finish()
+    assert worker.recv(100) == b"+OK\r\n" * 3
+
+    while not select.select([waiter], [], [], 0)[0]:
+        next_event()
+        clients.finish()
+    assert waiter.recv(100) == b"*-1\r\n"
 
 
 def test_waiting_clients_that_close_their_side_get_their_replies(clients):
