@@ -200,9 +200,12 @@ def _other_commands() -> Iterator[Row]:
     for name in ("fcall", "fcall_ro"):
         yield _scene(f"{name}:loaded", f"{name} x 1 b", setup=calls.FUNCTION_LOAD, undo="FUNCTION DELETE x")
 
-    yield _scene("hset:update", "HSET h f v", setup=f"HSET h f v {numbered('f# v', 100)}")
+    fields = numbered("f# v", 100)
+    yield _scene(
+        "hset:update", f"HSET h f {SERIAL.decode()}", setup=f"HSET h {fields}", refill="HSET h f old"
+    )
     yield _scene("zadd:update", "ZADD z INCR 1 m", setup=f"ZADD z 0 m {numbered('# m#', 100)}")
-    yield _spread(_scene("flushdb:filled", f"MSET {numbered('{b}# v', 1_000)}", "FLUSHDB"))
+    yield _spread(_scene("flushdb:filled", "FLUSHDB", "GET b", refill=f"MSET {numbered('{b}# v', 1_000)}"))
 
     sets = f"SADD {{b}}1 {numbered('m#', 1_000)}; SADD {{b}}2 {numbered('m#0', 1_000)}"
     yield replace(_scene("sdiff:overlap", "SDIFF {b}1 {b}2", setup=sets), size=LARGE.name)

@@ -35,7 +35,8 @@ class Size(NamedTuple):
 
 SMALL: Final = Size("small", ("x", *map(str, range(99))), "100", 1)
 LARGE: Final = Size("large", ("x", *(f"m{number}" for number in range(999))), "v" * 16_000, 100)
-INTEGERS: Final = Size("integers", tuple(str(7 * number) for number in range(500)), "100", 100)
+# With the members that a call adds, these stay within the default `set-max-intset-entries`.
+INTEGERS: Final = Size("integers", tuple(str(7 * number) for number in range(400)), "100", 100)
 KEYS_COMBINED_MAX: Final = 3  # collections in one call
 
 
@@ -83,6 +84,7 @@ def _value_commands(group: str, size: Size, key: bytes) -> Iterator[Sequence[byt
             yield "JSON.SET", key, "$", _document(size)
 
         case "bloom":
+            yield "BF.RESERVE", key, "0.01", 2 * len(members)  # a call must not make the filter grow
             yield "BF.MADD", key, *members
 
         case "vectorset":

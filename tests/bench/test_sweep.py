@@ -11,7 +11,7 @@ from bench import sweep
 from bench.harness.calls import INSERTING, ROUNDS, left_out
 from bench.harness.samples import rows
 from bench.sweep import Result
-from bench.sweep_rows import all_rows, clearing, plain_gets, with_serial
+from bench.sweep_rows import REPLY, all_rows, clearing, plain_gets, with_serial
 from tests.support.oracle import Ours
 from tests.support.peers import SYSTEM, needs
 
@@ -50,20 +50,22 @@ def test_no_row_with_a_key_times_an_error_a_miss_or_an_idle_write():
     ours = Ours()
     idle = set()
     for row in all_rows():
-        if row.subject not in specs or row.subject in ROUNDS or (row.family, row.load) != ("redis", "alone"):
+        command = row.subject.partition(":")[0]
+        if command not in specs or row.subject in ROUNDS or (row.family, row.load) != ("redis", "alone"):
             continue
 
-        ours.feed(b"".join([*clearing(row.family), *row.setup]))
-        [trip] = row.trips
+        *_, last_reply = [ours.feed(each) for each in (*clearing(row.family), *row.setup)]
+        placeholder = b"$%d\r\n%b\r\n" % (len(REPLY), REPLY)
+        trip = [each.replace(placeholder, last_reply) for each in row.trips[0]]
         for _ in range(2):  # a write must work again after its refill
             ours.feed(b"".join(with_serial(row.refill, 0)))
             changes_before = ours.engine.keyspace.changes
             reply = ours.feed(b"".join(with_serial(trip, 0) if row.refill else trip))
 
         assert not reply.startswith(b"-"), (row.name, reply)
-        is_idle = "write" in specs[row.subject].flags and ours.engine.keyspace.changes == changes_before
+        is_idle = "write" in specs[command].flags and ours.engine.keyspace.changes == changes_before
         if is_idle or reply in (b"$-1\r\n", b"*-1\r\n", b"*1\r\n$-1\r\n"):
-            idle.add(row.subject)
+            idle.add(command)
         if row.subject in INSERTING and reply != b"+OK\r\n":
             assert re.search(rb":[1-9]", reply), row.name
 
