@@ -303,8 +303,6 @@ class Election:
             has the fullest copy, a returning primary waits for it as for an unreachable member.
         last_choice: our disk has failed lately. We campaign after the other replicas that are in sync.
         ending: this process is shutting down. It does not campaign: its files would outrank fuller ones.
-        invited: an operator has sent us CLUSTER FAILOVER in this epoch.
-        stand_in: we lead, neither promotable nor invited, because a member of an older version chose us.
         unused_epoch: an epoch up to which, as the voters say, no primary has served since we did.
         failover_records: the last few elections. `take_ended` returns each once, when it has ended.
     """
@@ -326,8 +324,6 @@ class Election:
     promotable: bool = True
     last_choice: bool = False
     ending: bool = False
-    invited: bool = False
-    stand_in: bool = False
     unused_epoch: int | None = None
     failover_records: deque[FailoverRecord] = field(
         default_factory=lambda: deque(maxlen=FAILOVER_RECORDS_MAX)
@@ -487,14 +483,14 @@ class Election:
         self.wake_ms = None
         self._followed = None
         self.copy.lose()
-        self._refused = self.invited = self.stand_in = False
+        self._refused = False
         self._actions.append(Detach())
 
     def _replicate(self, event: ElectionEvent) -> None:
         """Becomes a replica of the decided primary. Reconnects only if shard, primary or epoch changed."""
         shard = event.shard
         if shard.epoch != self.shard.epoch or shard.id != self.shard.id:
-            self._refused = self.invited = self.stand_in = False
+            self._refused = False
             self._attempts = 0
             self._accusers = {}
         self.copy.enter(shard.id)
@@ -669,8 +665,6 @@ class Election:
         if recovered:
             self._close_record("ended by a recovery", event.now_ms)
 
-        promoted = event.shard.id == self.shard.id and not (founded or recovered)
-        self.stand_in = promoted and not (self.promotable or self.invited)
         self.copy.enter(event.shard.id)
 
         has_all_data = founded or self.copy.is_current or self._has_served_last

@@ -40,8 +40,6 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
         raise CommandError("ERR this node is shutting down")
 
     shard = role.election.shard
-    role.election.invited = True
-    role.election.stand_in = False
     if not mode:
         await role.service.propose(shard_register(shard.id), nomination(role.id, shard))
         return

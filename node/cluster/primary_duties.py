@@ -106,10 +106,6 @@ class PrimaryDuties:
         return self._changing_set or now_ms < self._joins_until_ms
 
     def _why_pass_on(self, shard: ShardView, now_ms: int) -> str:
-        if self._election.stand_in and not self._election.promotable:
-            # An older primary that ignores `replica-priority 0` has handed over to us. Refusing would have
-            # lost the writes that only we have.
-            return "this node is not to be promoted"
         # With `fsync`, a successor that needs our disk for its quorum could not take writes either.
         is_needed = shard.synced and len(shard.in_sync) <= self._node.durability.copies_min
         return self._fitness.tier_disk.failure or (

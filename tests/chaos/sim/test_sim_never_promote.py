@@ -7,11 +7,9 @@ import pytest
 from chaos.sim.cluster import MISSING_COPY_TIMEOUT_MS, Cluster, Machine
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
-from gossip.topology import shard_register
 from node.cluster import manual_failover
 from node.cluster.election import NOT_PROMOTABLE
 from node.lifecycle.graceful_shutdown import hand_over
-from node.slots.slot_register import nomination
 from tests.chaos.sim.scenes import process_of
 
 pytestmark = pytest.mark.slow
@@ -111,18 +109,6 @@ def test_an_operator_may_promote_it() -> None:
     scene.start(never, partial(manual_failover.fail_over, role_of(never), ""))
     assert scene.within(3_000, lambda: process_of(never).serves("s0"))
     assert not scene.within(5_000, lambda: not leads(never))
-
-
-@pytest.mark.parametrize("durability", ["async", "quorum"])
-def test_it_passes_on_what_an_older_primary_hands_to_it(durability: str) -> None:
-    scene = Scene(0, durability)
-    never, other = scene.replicas
-    scene.bar(never)
-    shard = role_of(scene.primary).election.shard
-    process_of(scene.primary).ask(shard_register("s0"), nomination(process_of(never).id, shard))
-    assert scene.within(3_000, lambda: leads(never))
-    assert scene.within(3_000, lambda: leads(scene.primary, other) and not leads(never))
-    assert scene.within(3_000, lambda: not scene.cluster.trouble())
 
 
 @pytest.mark.parametrize("barred", [0, 1])
