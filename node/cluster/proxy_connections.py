@@ -51,13 +51,12 @@ class ProxyConnections:
         self.owners[session.id] = router_id[:WORD_BYTES_MAX].decode("latin-1")
         self._add_token(session, token)
 
-    def add_lent(self, session: Session, router_id: bytes, token: bytes | None = None) -> None:
-        """HELLO ROUTER LENT. A router of 0.11 sends no token."""
+    def add_lent(self, session: Session, router_id: bytes, token: bytes) -> None:
+        """HELLO ROUTER LENT."""
         if len(self._lenders) > 2 * len(self._sessions):
             self._lenders = {key: each for key, each in self._lenders.items() if key in self._sessions}
         self._lenders[session.id] = router_id[:WORD_BYTES_MAX].decode("latin-1")
-        if token is not None:
-            self._add_token(session, token)
+        self._add_token(session, token)
 
     def _add_token(self, session: Session, token: bytes) -> None:
         if len(self._by_token) > 2 * len(self._sessions):

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 DATABASES_MAX = 16_384
+# A router of 0.12 looks for these in the reply to HELLO before it uses what they stand for.
+_ASKED_BY_0_12 = (b"recalls", b"withdraws_pops", b"keeps_replies", b"fences_messages", b"tracks_names")
 _NO_PASSWORD = (
     "ERR AUTH <password> called without any password configured for the default user."
     " Are you sure your configuration is correct?"
@@ -103,7 +105,7 @@ def _from_router(session: Session, words: list[bytes]) -> Reply:
         the kind and the text of a cached script (engine/scripts/shard_scripts.pyx), or null.
     OFFER flush-mark kind text
         a script that the node may lack. It replies with its own flush mark.
-    SHARED router-id token, RECALL token, LENT router-id [token], CAUGHT token offset
+    SHARED router-id token, RECALL token, LENT router-id token, CAUGHT token offset
         see node/cluster/proxy_connections.py.
     """
     match words:
@@ -149,8 +151,8 @@ def _about_connection(session: Session, words: list[bytes]) -> Reply:
         case [b"SHARED", router_id, token] if isinstance(cluster, ClusterNode):
             cluster.shard_role.serving.proxies.add(session, router_id, token)
             return OK
-        case [b"LENT", router_id, *tokens] if isinstance(cluster, ClusterNode) and len(tokens) <= 1:
-            cluster.shard_role.serving.proxies.add_lent(session, router_id, *tokens)
+        case [b"LENT", router_id, token] if isinstance(cluster, ClusterNode):
+            cluster.shard_role.serving.proxies.add_lent(session, router_id, token)
             return OK
         case [b"CAUGHT", token, offset] if isinstance(cluster, ClusterNode):
             return cluster.shard_role.serving.proxies.caught_replies(token, integer(offset))
@@ -266,13 +268,9 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"availability_zone"] = zone.encode()
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
-        greeting[b"recalls"] = 1  # and its SHARED and RECALL
-        greeting[b"withdraws_pops"] = 1  # and its LENT
-        greeting[b"keeps_replies"] = 1  # and its CAUGHT, and a token in LENT
-        greeting[b"fences_messages"] = 1  # so a message may follow a write that is not answered yet
+        greeting |= dict.fromkeys(_ASKED_BY_0_12, 1)
         greeting[b"fences_transactions"] = 1  # so a request may follow a transaction that is not answered yet
         greeting[b"selects"] = 1  # it knows ROUTER-SELECT
-        greeting[b"tracks_names"] = 1  # so a tracked connection may change its database
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py
             greeting[b"cluster_id"] = node.cluster.service.cluster_id.encode()

@@ -64,14 +64,9 @@ BUSY: Final = b"BUSY a long script or command has kept the request waiting for %
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
-FENCES_MESSAGES_FIELD: Final = b"$15\r\nfences_messages\r\n:1\r\n"
 FENCES_TRANSACTIONS_FIELD: Final = b"$19\r\nfences_transactions\r\n:1\r\n"
 SELECTS_FIELD: Final = b"$7\r\nselects\r\n:1\r\n"
-RECALLS_FIELD: Final = b"$7\r\nrecalls\r\n:1\r\n"
-WITHDRAWS_POPS_FIELD: Final = b"$14\r\nwithdraws_pops\r\n:1\r\n"
-KEEPS_REPLIES_FIELD: Final = b"$13\r\nkeeps_replies\r\n:1\r\n"
 ID_FIELD: Final = re.compile(rb"\$2\r\nid\r\n:(\d+)\r\n")
-FENCES_MESSAGES_NOTE: Final = "fences messages"  # in Session.notes: whether its node's HELLO has that field
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
 type Place = tuple[Address, Literal["any", "replica", "bypass"]]
@@ -242,8 +237,7 @@ class NodeConnections:
 
     def _let_messages_follow(self, backend: Backend) -> None:
         """With a quorum, a node delivers a message while a failover can still undo the write ahead of it."""
-        can_fence = backend.notes is not None and backend.notes[FENCES_MESSAGES_NOTE]
-        backend.fences_messages = can_fence and parse_address(backend.address) not in self._routes.with_quorum
+        backend.fences_messages = parse_address(backend.address) not in self._routes.with_quorum
 
     def forget_copies(self) -> None:
         """Invalidates a tracking client's whole cache, because a node's record of its keys is lost."""
@@ -619,30 +613,24 @@ class NodeConnections:
         if shared:
             self._prepare_shared(backend, replies[-3])
         elif not listens:
-            self._prepare_lent(backend, replies[-3])
+            self._introduce(backend, "LENT")
         return backend
 
-    def _prepare_lent(self, backend: Backend, hello: bytes) -> None:
-        if WITHDRAWS_POPS_FIELD in hello and (member := process_with(self.pool.engine).cluster) is not None:
-            words = ["HELLO", "ROUTER", "LENT", member.id]
-            if KEEPS_REPLIES_FIELD in hello:
-                backend.token = secrets.token_hex(16)
-                words.append(backend.token)
-            backend.ask(encode_command(*words), lambda _: None)
+    def _introduce(self, backend: Backend, kind: str) -> None:
+        """Tells the node that this is a router's connection, SHARED or LENT, and gives it a token."""
+        if (member := process_with(self.pool.engine).cluster) is not None:
+            backend.token = secrets.token_hex(16)
+            backend.ask(encode_command("HELLO", "ROUTER", kind, member.id, backend.token), lambda _: None)
 
     def _prepare_shared(self, backend: Backend, hello: bytes) -> None:
         self._others.discard(backend)
         if HELLO_FIELD in hello and not self.identity.owner:
             backend.lanes = []
 
-        backend.notes = {FENCES_MESSAGES_NOTE: FENCES_MESSAGES_FIELD in hello}
         self._let_messages_follow(backend)
         backend.fences_transactions = FENCES_TRANSACTIONS_FIELD in hello
         backend.selects = SELECTS_FIELD in hello
-
-        if RECALLS_FIELD in hello and (member := process_with(self.pool.engine).cluster) is not None:
-            backend.token = secrets.token_hex(16)
-            backend.ask(encode_command("HELLO", "ROUTER", "SHARED", member.id, backend.token), lambda _: None)
+        self._introduce(backend, "SHARED")
 
     async def _dial_within_budget(self, address: Address, *, uses_reserve: bool) -> Dialed | None:
         """`_dial`, if that leaves the descriptors that gossip and votes need. Raises NotAccepted."""

@@ -134,15 +134,12 @@ class ScriptSearch:
             return Script(None, EVALED)
         if backend is None:
             raise Unanswered
-        words = ("SCRIPT", "SHOW") if self._scripts.is_older(backend) else ("HELLO", "ROUTER", "SCRIPT")
-        [reply] = await send_and_wait(backend, encode_command(*words, digest))
+        [reply] = await send_and_wait(backend, encode_command("HELLO", "ROUTER", "SCRIPT", digest))
         if reply in BROKEN or reply.startswith(REFUSALS):
             raise Unanswered
         match None if reply == RESP3_NULL else ReplyParser().feed(reply)[0]:
             case [bytes(kind), bytes(text)]:
                 return Script(text, kind)
-            case bytes(text):
-                return Script(text, EVALED)
             case ErrorReply(code="NOPERM" | "NOAUTH"):
                 return Script(None, EVALED)
         return None

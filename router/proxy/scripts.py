@@ -63,7 +63,7 @@ class Scripts:
         self.holds: Callable[[Client, bytes], bool] = lambda _client, _digest: False
         self._evaled: dict[bytes, None] = {}  # the digests of that kind, the oldest first
         self._bytes = 0
-        self._flush_marks: dict[str, int] = {}  # by address. A node of 0.9 or older has none
+        self._flush_marks: dict[str, int] = {}  # by address
 
     def add(self, digest: bytes, script: Script) -> None:
         """Keeps a copy until a flush, or until newer ones need its room."""
@@ -102,8 +102,6 @@ class Scripts:
         """A node has answered HELLO on a new connection."""
         if found := FLUSH_MARK.search(hello):
             self.on_flush_mark(address, int(found[1]))
-        elif not hello.startswith(b"-"):
-            self._flush_marks.pop(address, None)
 
     def on_flush_mark(self, address: str, mark: int) -> None:
         """A node has told its flush mark, in a greeting, a reply or a notice."""
@@ -132,10 +130,6 @@ class Scripts:
         """A node has answered this encoded request with NOSCRIPT."""
         self.doubt(DIGESTS.findall(request))
 
-    def is_older(self, backend: Backend) -> bool:
-        """Whether its node knows only SCRIPT LOAD and SCRIPT SHOW."""
-        return backend.address not in self._flush_marks
-
     # --- offers ---------------------------------------------------------------------------------------
 
     def ensure_scripts(self, backend: Backend | None, request: bytes) -> None:
@@ -152,15 +146,12 @@ class Scripts:
         if len(backend.scripts) > 2 * len(self.copies):  # most have been dropped
             backend.scripts.clear()
         backend.scripts.add(script)
-        if self.is_older(backend):
-            request = encode_command("SCRIPT", "LOAD", script.text)
-        else:
-            mark = self._flush_marks[backend.address]
-            request = encode_command("HELLO", "ROUTER", "OFFER", mark, script.kind, script.text)
+        mark = self._flush_marks.get(backend.address, 0)
+        request = encode_command("HELLO", "ROUTER", "OFFER", mark, script.kind, script.text)
         backend.ask(request, partial(self._on_offered, backend, script))
 
     def _on_offered(self, backend: Backend, script: Script, reply: bytes) -> None:
         if reply.startswith(b":"):
             self.on_flush_mark(backend.address, int(reply[1:]))
-        elif not reply.startswith(b"$"):  # the node may be loading or busy
+        else:  # the node may be loading or busy
             backend.scripts.discard(script)

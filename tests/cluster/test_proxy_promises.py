@@ -148,7 +148,7 @@ def test_a_change_of_scripts_that_meets_a_handover_reaches_the_new_primary(clust
         handover.result()
     assert all(successor(f"SCRIPT EXISTS {' '.join(digests)}"))
     assert former("CLIENT SETNAME grapevine-router", "SCRIPT FLUSH").code == "TRYAGAIN"
-    assert former("READONLY", "SCRIPT LOAD return(-0)").decode() == digests[0]  # as a router of 0.9 does
+    assert former("READONLY", "SCRIPT LOAD return(-0)").decode() == digests[0]
 
 
 @pytest.mark.parametrize("trouble", ["death", pytest.param("pause", marks=pytest.mark.long)])

@@ -95,7 +95,7 @@ def test_an_unheard_router_gets_no_job_until_it_asks_again():
     producer, direct, reader, late, *workers = (Caller(shard) for _ in range(4 + len(POPS)))
     producer.ask("XGROUP CREATE {q}s g $ MKSTREAM")
     for each in (reader, late, *workers):
-        role.serving.proxies.add_lent(each.session, router_id.encode())
+        role.serving.proxies.add_lent(each.session, router_id.encode(), b"%d" % each.session.id)
     for worker, line in zip(workers, POPS, strict=True):
         worker.send(line)
     direct.send("BLPOP other 0")

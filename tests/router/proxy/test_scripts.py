@@ -46,12 +46,6 @@ def test_each_node_receives_the_text_once_before_the_digest(nodes: Nodes, digest
     assert client.take_output().endswith(b"$1\r\nx\r\n$1\r\ny\r\n")
 
 
-def test_an_older_node_gets_script_load(nodes: Nodes) -> None:
-    nodes.pool.scripts.on_greeting(nodes.backends[0].address, b"*0\r\n")
-    nodes.client().feed(encode_command(*RUN))
-    assert heard(nodes, 0) == [[b"SCRIPT", b"LOAD", TEXT], RUN]
-
-
 @pytest.mark.parametrize("replies", [b"-LOADING wait\r\n" * 2, b":5\r\n-NOSCRIPT none\r\n"])
 def test_a_node_that_lacks_the_text_receives_it_again(nodes: Nodes, replies: bytes) -> None:
     nodes.client().feed(encode_command(*RUN))
