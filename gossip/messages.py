@@ -153,8 +153,8 @@ class MemberRecord:
         status: 'alive', 'suspect', 'dead' or 'left'.
         offset: the member's last known replication offset; -1 if unknown.
         serial: the highest known serial of its state file.
-        dead_ms: for how long it has been dead; 0 if it is not, and from versions before 0.9. For a
-            removed member that is no longer listed, the age of this record.
+        dead_ms: for how long it has been dead; 0 if it is not. For a removed member that is no longer
+            listed, the age of this record.
     """
 
     status: str
@@ -236,7 +236,7 @@ class LeaseRequest:
     """Requests a lease for `shard_id` of `lease_ms` from `sent_ms`. With 0 ms it is a pre-vote.
 
     `sent_ms` is on the sender's clock, and the reply echoes it. `confirmed_ms` is the `sent_ms` of the
-    sender's newest request that a majority has answered: 0 before the first, and -1 from older versions.
+    sender's newest request that a majority has answered: 0 before the first, and -1 in a pre-vote.
     """
 
     shard_id: str
@@ -253,11 +253,10 @@ class LeaseGrant:
     0 is a refusal. The voter knows or has accepted a newer configuration of the shard, or the primary has not
     confirmed its last grant.
 
-    `wait_ms` answers a pre-vote: how long the voter would still decline the sender as primary. It is -1 from
-    versions without pre-votes and confirmations.
+    `wait_ms` answers a pre-vote: how long the voter would still decline the sender as primary.
 
     `leased_epoch` also answers a pre-vote: the newest epoch for which the voter may have granted a lease. It
-    is -1 from versions before 0.10.
+    is -1 from a member that cannot tell.
     """
 
     shard_id: str
@@ -273,14 +272,14 @@ class LeaseRelease:
     """The sender has stopped serving `shard_id` in this epoch, for a planned failover.
 
     The voter may forget its grants for the request sent at `sent_ms` and for earlier ones. The message may
-    arrive after a newer request. Older versions send no time (-1), and their grants simply expire.
+    arrive after a newer request.
 
-    `voters_version` promises that no older voter set will give the sender a lease again; -1 from 0.8.
+    `voters_version` promises that no older voter set will give the sender a lease again; -1 promises nothing.
     """
 
     shard_id: str
     epoch: int
-    sent_ms: int = -1
+    sent_ms: int
     voters_version: int = -1
 
 
@@ -306,7 +305,7 @@ class Exchange:
 class Fetch:
     """Requests the decided registers, and the member list too unless `names` contains '*' (TCP).
 
-    The reply is a series of Exchange messages. Older versions always send both.
+    The reply is a series of Exchange messages.
     """
 
     names: tuple[str, ...]

@@ -35,7 +35,7 @@ class Setting:
 class Settings:
     """The value of the register. `revision` counts the changes; 0 means that it was never written.
 
-    `shard_numbers`: by shard id (node/cluster/shard_numbers.py). A member of 0.7 drops them when it proposes.
+    `shard_numbers`: by shard id (node/cluster/shard_numbers.py).
     """
 
     revision: int = 0

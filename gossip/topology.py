@@ -117,7 +117,7 @@ class ShardView:
         emptied: slots that have left this shard with their keys (`write_emptied`). Keys of them in an older
             copy are outdated. Slots that left under version 0.7 are missing.
         intact_since: the primary has every write that was acknowledged from this earlier epoch on, because
-            all later epochs began by plan; 0 if there is none. A member of 0.9 drops it, which is safe.
+            all later epochs began by plan; 0 if there is none.
         fallback: the last epoch that began without asking every copy, and the epoch and offset of the data
             that it began with; empty if there is none. A member of 0.12 drops it.
     """

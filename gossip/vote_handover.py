@@ -12,8 +12,7 @@ so before it asks. Of two that stop at once, at least one therefore learns of th
 
 A member without a vote does the same, because it may be getting one at this moment.
 
-The set keeps its size while the members that stay can be its majority. A restart then needs no second change,
-and a member of 0.8, which answers a roll call as any probe, finds nothing to correct.
+The set keeps its size while the members that stay can be its majority. A restart then needs no second change.
 
 Rejected: a flag in the member's metadata. It would flood a large cluster that stops, and come back from the
 state files at the next start.

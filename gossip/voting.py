@@ -462,16 +462,9 @@ class Voting:
         return replace(release, voters_version=self.saved_voters_version)
 
     def on_release(self, release: LeaseRelease, sender: str, incarnation: int, now_ms: int) -> None:
-        """Handles a primary's release of its lease.
-
-        A release from an older version names no request, so it may be a delayed one. We let that grant
-        expire.
-        """
-        if release.sent_ms >= 0:
-            asked = (incarnation, release.sent_ms)
-            self.granted.release(
-                release.shard_id, sender, release.epoch, asked, now_ms, release.voters_version
-            )
+        """Handles a primary's release of its lease."""
+        asked = (incarnation, release.sent_ms)
+        self.granted.release(release.shard_id, sender, release.epoch, asked, now_ms, release.voters_version)
 
     def may_change(self, register: str, new: Plain) -> bool | str:
         """Returns True if our voter may accept the change, otherwise the reason.

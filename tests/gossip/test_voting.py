@@ -165,17 +165,6 @@ def test_a_lease_given_back_does_not_block() -> None:
     assert house.voting.release(house.now_ms) is None
 
 
-def test_a_release_of_a_version_that_does_not_say_what_it_gives_back_is_not_relied_on() -> None:
-    """It may be an old one; the grant runs out by itself."""
-    house = House()
-    led_by(house, P)
-    house.voting.answer(LeaseRequest("s", 1, house.now_ms, 1000), P, 1, house.now_ms)
-    house.voting.on_release(LeaseRelease("s", 1), P, 1, house.now_ms)
-    assert may(house, Q) is not True
-    house.voting.on_release(LeaseRelease("s", 1, house.now_ms), P, 1, house.now_ms)
-    assert may(house, Q) is True
-
-
 @pytest.mark.parametrize(
     ("register", "new"),
     [
