@@ -53,16 +53,22 @@ def is_loopback(host: str) -> bool:
         return False
 
 
+def split_address(text: str) -> tuple[str, str]:
+    """The host of `host:port` without brackets, and the port. Neither is checked."""
+    host, _, port = text.rpartition(":")
+    return host.removeprefix("[").removesuffix("]"), port
+
+
 def parse_address(text: str) -> Address:
     """`host:port`, as MOVED writes it (IPv6 hosts without brackets too).
 
     Raises:
         BadView: no port.
     """
-    host, colon, port = text.rpartition(":")
-    if not colon or not port.isdecimal() or not 0 < int(port) < 65_536:
+    host, port = split_address(text)
+    if ":" not in text or not port.isdecimal() or not 0 < int(port) < 65_536:
         raise BadView(f"{text!r} is not host:port")
-    return Address(host.removeprefix("[").removesuffix("]"), int(port))
+    return Address(host, int(port))
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from client.errors import Failed
 from client.login import Login
 from client.tls import trusting
 from deploy.following.actions import Core
-from deploy.following.check import check, translates
+from deploy.following.check import check
 from deploy.following.fence import ClusterFence
 from deploy.following.follower import read_progress
 from deploy.following.sample import choose, differences
@@ -58,10 +58,8 @@ async def require_intact(cluster: Layout, bridge: Layout, sample_keys: int) -> N
 
 async def require_usable(cluster: Layout, bridge: Layout) -> None:
     """Raises Failed unless the bridge can copy the cluster, and take its writes."""
-    if bridge.has_slots or not translates(bridge):
-        raise Failed(
-            f"the bridge {bridge.side} must be of version 0.9 or later, with --cluster-mode disabled"
-        )
+    if bridge.has_slots or not bridge.is_grapevine:
+        raise Failed(f"the bridge {bridge.side} must be a Grapevine cluster with --cluster-mode disabled")
     await require_latest(cluster, bridge)
     findings = await check(bridge, cluster, replace=False, way_back=False, users=False)
     # No client sends its commands to the bridge.

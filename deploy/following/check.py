@@ -65,11 +65,6 @@ def product(node: NodeView) -> tuple[str, str]:
     return "Redis", node.info.get("redis_version", "of unknown version")
 
 
-def translates(side: Layout) -> bool:
-    """Whether its nodes can copy whole databases from and to other layouts. They can since 0.9."""
-    return all("grapevine_follow_translates" in node.info for node in side.nodes)
-
-
 async def check_source(
     source: Layout, cluster: Layout | None, *, users: bool, skip_types: Collection[str]
 ) -> list[Finding]:
@@ -175,13 +170,11 @@ async def before_switch(old: Layout, new: Layout) -> list[Finding]:
         return [Finding(f"{obstacle(new, old)}: use {BRIDGE_HINT}", name="bridge", blocks=True)]
     if not new.is_grapevine:
         return []
-    progress = await read_progress(new)
-    options = progress.newest
+    options = (await read_progress(new)).newest
     found = [*evictions(old, new), *await differing_passwords(old, new)]
     if not old.is_grapevine:
         found += [each async for each in _commands(new, old, options.skip_types)]
-    # A node of 0.5.0 does not report its options, only the failure.
-    if options.users or any(text.startswith("user") for text in progress.errors):
+    if options.users:
         found += await user_findings(new, old, options.user or old.side.login.user, copied=True)
     return accepting(found, options.accepted)
 
@@ -220,7 +213,7 @@ def _databases(cluster: Layout, source: Layout) -> Iterator[Finding]:
             if number >= count:
                 text = f"the source has keys in database {number}, which {cluster.side} lacks"
                 yield Finding(f"{text}: raise the parameter databases", name="databases", blocks=True)
-        elif source.has_slots or not translates(cluster):
+        elif source.has_slots:
             yield Finding(
                 f"{source.side}: {layout_of(ours).cannot_take(number)}", name="databases", blocks=True
             )

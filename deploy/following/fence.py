@@ -45,11 +45,6 @@ class Holder(NamedTuple):
     writes_to: str = ""
 
 
-def has_tickets(side: Layout) -> bool:
-    """False for other servers, and while a member is of version 0.5."""
-    return side.is_grapevine and all("grapevine_follow_tickets" in node.info for node in side.nodes)
-
-
 def scripts_pass(side: Layout) -> bool:
     """Whether scripts ignore REPLICAS there."""
     majors = (node.info.get("redis_version", "").partition(".")[0] for node in side.nodes if not node.version)
@@ -89,7 +84,7 @@ class ClusterFence:
         return []
 
     def _showing(self, tickets: Sequence[int]) -> list[str]:
-        return ["TICKET", *map(str, tickets)] if tickets and has_tickets(self.old) else []
+        return ["TICKET", *map(str, tickets)] if tickets and self.old.is_grapevine else []
 
 
 class _Setting(NamedTuple):

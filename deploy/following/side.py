@@ -133,12 +133,7 @@ class Layout:
 
     def is_whole_database(self, number: int) -> bool:
         """Whether its nodes store this database under a prefix."""
-        node = self.primaries[0]
-        if not (self.has_slots and self.is_grapevine):
-            return False
-        if "grapevine_databases_spread" not in node.info:  # before 0.8
-            return number >= max(1, node.number("grapevine_follow_databases"))
-        return layout_of(node).is_whole(number)
+        return self.has_slots and self.is_grapevine and layout_of(self.primaries[0]).is_whole(number)
 
     def selecting(self, number: int) -> list[Words]:
         """The commands that take a new connection to a node into this database."""

@@ -51,7 +51,6 @@ from deploy.following.fence import (
     Holder,
     ServerFence,
     fence_of,
-    has_tickets,
     scripts_pass,
 )
 from deploy.following.sample import SampledKey
@@ -170,9 +169,9 @@ class SwitchCore(Core[Switched]):
 
     def _take_ticket(self) -> Steps[None]:
         ticket = self._rng.randint(1, TICKET_MAX)
-        if has_tickets(self._new) and self._options.dry_run:
+        if self._new.is_grapevine and self._options.dry_run:
             self._tickets = [int((yield from read_progress(self._new)).newest.ticket or ticket)]
-        elif has_tickets(self._new):
+        elif self._new.is_grapevine:
             earlier = yield from send_follow(self._new, "TICKET", str(ticket))
             if not isinstance(earlier, list):
                 raise Failed(f"{self._follower} answers FOLLOW TICKET with {earlier!r}")
@@ -190,7 +189,7 @@ class SwitchCore(Core[Switched]):
         except Failed as error:
             raise Undecided(f"{self._source} refuses writes already, and {error}") from None
         ours = self._addresses(self._new)
-        if not has_tickets(self._new):
+        if not self._new.is_grapevine:
             self._tickets += [each.ticket for each in holders if each.ticket and each.writes_to in ours]
         others = [each for each in holders if each.ticket not in self._tickets]
         strangers = [each for each in others if each.ticket or each.writes_to not in ours]
@@ -391,10 +390,10 @@ class SwitchCore(Core[Switched]):
             if self._new.is_single:
                 yield from self._promote_server()
             else:
-                shown = ["TICKET", str(self._tickets[0])] if has_tickets(self._new) else []
+                shown = ["TICKET", str(self._tickets[0])] if self._new.is_grapevine else []
                 yield from send_follow(self._new, *words, *shown)
         except Failed as error:
-            if has_tickets(self._new) and (yield from self._revokes_ticket()):
+            if self._new.is_grapevine and (yield from self._revokes_ticket()):
                 raise (yield from self._call_off(str(error))) from None
             if not self._holds:
                 yield from self._end_pause()
@@ -439,7 +438,7 @@ class SwitchCore(Core[Switched]):
         return outcome
 
     def _reopen(self) -> Steps[None]:
-        if self._inherited and not has_tickets(self._new):
+        if self._inherited and not self._new.is_grapevine:
             raise Failed(f"an earlier switch may still promote {self._follower}")
         self.deadline_ms = self.now_ms + PAUSE_MARGIN_MS // 2
         promoted = False

@@ -18,7 +18,7 @@ from client.login import MEMBER_USER, WAY_BACK_PREFIX, Login
 from client.resp import ErrorReply
 from client.topology import Address
 from deploy.following.actions import Core, Steps
-from deploy.following.check import follows, histories, translates
+from deploy.following.check import follows, histories
 from deploy.following.fence import ClusterFence, ServerFence, scripts_pass
 from deploy.following.follower import read_progress, start
 from deploy.following.left_behind import foreign_type, require_loadable
@@ -141,7 +141,7 @@ async def _log_in(old: Layout, new: Layout) -> list[str]:
         user_for(new.primaries[0].info["master_replid"]),
         password or WAY_BACK_PREFIX + secrets.token_hex(32),
     )
-    is_guarded = user is not None and translates(new) and await _admits(new, *own)
+    is_guarded = user is not None and new.is_grapevine and await _admits(new, *own)
     if is_guarded:
         wanted = own
     elif login.password and not (login.user == MEMBER_USER and await _is_open(new)):

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from client.topology import Address, split_node_line
+from client.topology import Address, split_address, split_node_line
 from node.config.parameter_kinds import DatabaseNumbers
 from node.databases import DATABASES_MAX
 from node.engine.data.database_layout import DatabaseLayout
@@ -83,7 +83,7 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
             report.spread_databases = str(
                 DatabaseNumbers().parse(info.get("grapevine_databases_setting", ""), "")
             )
-            report.layout = _read_layout(info, report.hidden_from)
+            report.layout = _read_layout(info)
     else:
         report.slots = ALL_SLOTS
         _read_replication(report, info)
@@ -99,11 +99,9 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
     return report
 
 
-def _read_layout(info: Mapping[str, str], stored_count: int) -> DatabaseLayout:
-    """Before 0.8, a cluster spread all the databases that its nodes stored."""
-    spread = info.get("grapevine_databases_spread") or " ".join(
-        map(str, range(min(stored_count, DATABASES_MAX)))
-    )
+def _read_layout(info: Mapping[str, str]) -> DatabaseLayout:
+    if (spread := info.get("grapevine_databases_spread")) is None:
+        raise ValueError("its INFO does not say which databases it spreads: upgrade it first")
     layout = DatabaseLayout.parse(int(info.get("grapevine_databases", "16")), spread)
     return replace(layout, count=min(layout.count, DATABASES_MAX))
 
@@ -122,7 +120,7 @@ def _read_nodes(report: Report, nodes: str, asked: Address, by_hostname: bool) -
         if "myself" in node.flags:
             report.slots, report.epoch = slots & ~from_words(node.moving), int(node.epoch)
             continue
-        host, _, port = node.address.rpartition(":")
+        host, port = split_address(node.address)
         if by_hostname and node.hostname:
             host = node.hostname
         _add_peer(report, host or asked.host, port, slots)

@@ -36,18 +36,22 @@ def changes_sent(link_offsets, replica_offset, *, source_stops=False, can_pause=
     }
     links = [LinkStatus("", replid=f"h{at}", offset=offset) for at, offset in enumerate(link_offsets, 1)]
     statuses = {"old": FollowStatus(), "new": FollowStatus("following", in_sync=True, links=links)}
-    sent = []
+    sent, tickets = [], []
 
     def reply(host, words):
         if words[:2] == ("FOLLOW", "STATUS"):
             return to_json(statuses[host])
+        if words[:2] == ("FOLLOW", "TICKET"):
+            tickets.append(words[2])
+            return [words[2].encode()]
         if words[0] == "CLIENT" and source_stops:
             if not can_pause:
                 return ErrorReply("ERR syntax error")
             sent.append((host, "HOLD" if HOLD_MS in words else words[1]))
         if words[0] == "FOLLOW":
             sent.append((host, words[1]))
-            statuses[host] = FollowStatus("fenced" if words[1] == "FENCE" else "none", writes_to=str(NEW))
+            mode = "fenced" if words[1] == "FENCE" else "none"
+            statuses[host] = FollowStatus(mode, writes_to=str(NEW), ticket=tickets[-1])
         return b"OK"
 
     core, outcome = (
