@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from client.resp import Reply
+from client.topology import split_address
 from node.engine.requests.reply import POLL_NAME, ROUTER_NAME
 from node.network.overflow import MEMBER_COMMANDS
 from node.recorders.closed_clients import NAME_BYTES_MAX
@@ -72,13 +73,13 @@ def _listed(fields: Mapping[bytes, bytes]) -> Listed:
     def word(name: bytes) -> bytes:
         return fields.get(name, b"")[:NAME_BYTES_MAX]
 
-    host, port = _split_address(word(b"addr"))
+    host, port = split_address(word(b"addr").decode(errors="replace"))
     library = b" ".join(filter(None, (word(b"lib-name"), word(b"lib-ver"))))
     return Listed(
         id=number(b"id"),
         number=number(b"number"),
         client=Client(host, word(b"name"), library, fields.get(b"user", b"")),
-        port=port,
+        port=int(port) if port.isdecimal() else 0,
         relay_port=number(b"relay-port"),
         requests=number(b"tot-cmds"),
         input_bytes=number(b"tot-net-in"),
@@ -87,11 +88,6 @@ def _listed(fields: Mapping[bytes, bytes]) -> Listed:
         idle_s=number(b"idle"),
         last_command=word(b"cmd"),
     )
-
-
-def _split_address(text: bytes) -> tuple[str, int]:
-    host, _, port = text.decode(errors="replace").rpartition(":")
-    return host.strip("[]"), int(port) if port.isdecimal() else 0
 
 
 class Relays:

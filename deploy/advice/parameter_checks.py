@@ -22,7 +22,7 @@ from client.login import Login, acting_as
 from client.resp import ErrorReply
 from client.settings import configured_at, values_at
 from client.tls import present_tls
-from client.topology import Address
+from client.topology import Address, split_address
 from client.units import percent, size
 from deploy.advice.room import NodeSize
 from node.config.security_parameters import read_network
@@ -214,6 +214,6 @@ async def _own_host(address: Address, member_hosts: Collection[str]) -> str:
     """Our IP address as this member sees it; '' if that is always admitted, or unknown."""
     with suppress(Failed, ValueError):
         if isinstance(line := await call_ok(address, "CLIENT", "INFO"), bytes):
-            host = line.decode().partition(" addr=")[2].partition(" ")[0].rpartition(":")[0].strip("[]")
+            host, _ = split_address(line.decode().partition(" addr=")[2].partition(" ")[0])
             return "" if ip_address(host).is_loopback or host in member_hosts else host
     return ""

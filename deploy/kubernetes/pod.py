@@ -29,6 +29,7 @@ from typing import Final
 import trio
 
 from client.login import MEMBER_PASSWORD_FILE, MEMBER_USER, Login, log_in_as
+from client.topology import split_address
 from deploy.advice.room import NodeSize
 from deploy.kubernetes.events import Record, WrongKeyEvents, record_roles, recording_events
 from deploy.kubernetes.fit import find_shortage
@@ -182,7 +183,7 @@ def _member_login(password_file: Path, password: str, given: Config) -> list[str
 
 
 def _nodes(text: str) -> tuple[str, int]:
-    name, _, port = text.rpartition(":")
+    name, port = split_address(text)
     if not port.isdecimal() or not 0 < int(port) < 65_536 - BUS_PORT_OFFSET:
         raise StartError(f"--nodes {text}: write it as SERVICE:PORT")
     name = name or socket.getfqdn().partition(".")[2]

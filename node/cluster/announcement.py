@@ -20,6 +20,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from client.topology import split_address
 from gossip.membership import Membership
 from gossip.messages import TEXT_BYTES_MAX
 from gossip.service import BUS_PORT_OFFSET, SelfMeta
@@ -109,7 +110,7 @@ def parse_seeds(text: str) -> list[tuple[str, int]]:
     seeds = []
     for part in text.replace(",", " ").split():
         place, at, bus = part.partition("@")
-        host, _, port = place.rpartition(":")
+        host, port = split_address(place)
         has_port = port.isdecimal() and 0 < int(port) <= PORT_MAX
         has_bad_bus = bool(at) and not bus.isdecimal()
         if not host or not has_port or has_bad_bus:
@@ -121,7 +122,7 @@ def parse_seeds(text: str) -> list[tuple[str, int]]:
         bus_port = int(bus or int(port) + BUS_PORT_OFFSET)
         if not 0 < bus_port <= PORT_MAX:
             raise StartError(f"--join {part}: there is no bus port {bus_port}; write host:port@bus-port")
-        seeds.append((host.removeprefix("[").removesuffix("]"), bus_port))
+        seeds.append((host, bus_port))
     return seeds
 
 

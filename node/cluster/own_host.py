@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from client.ports import BUS_OFFSET, can_bind
+from client.topology import split_address
 from node.cluster.announcement import is_address, is_loopback, reachable
 from node.config.siblings import Siblings
 from node.engine.requests.dialled_host import DIALLED, LOOPBACK
@@ -120,12 +121,11 @@ class OwnHost:
             except OSError as error:
                 log.warning("cannot look up this machine's address for a client: %s", error)
                 return LOOPBACK
-        host = session.local_address.rpartition(":")[0].strip("[]")
+        host, _ = split_address(session.local_address)
         return host if is_address(host) and not is_loopback(host) else LOOPBACK
 
     def _may_call_members(self, session: Session) -> bool:
         """Whether it is on this machine. The Sentinel port names only the proxy, and may have a relay."""
-        host, _, port = session.local_address.rpartition(":")
-        return session.address.rpartition(":")[0] == host and port != str(
-            self._config.integer("sentinel-port")
-        )
+        own_host, port = split_address(session.local_address)
+        peer_host, _ = split_address(session.address)
+        return peer_host == own_host and port != str(self._config.integer("sentinel-port"))

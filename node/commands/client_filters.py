@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
+from client.topology import split_address
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.context import process_of
 from node.engine.memory.checkpoints import with_checkpoints
@@ -28,7 +29,7 @@ _TYPES: Final = {
 _TEXTS: Final[dict[str, Callable[[Session], str]]] = {
     "addr": lambda session: session.address,
     "laddr": lambda session: session.local_address,
-    "ip": lambda session: session.address.rpartition(":")[0].strip("[]"),
+    "ip": lambda session: split_address(session.address)[0],
     "user": lambda session: shown(session.user.name),
     "name": lambda session: shown(session.name),
     "lib-name": lambda session: shown(session.library_name),

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from client.resp import as_bytes
+from client.topology import split_address
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -45,6 +46,6 @@ class ConfigurationEndpoint:
         addresses = self._config.text("memcached-nodes").split() or [session.local_address]
         nodes = []
         for address in addresses:
-            host, _, port = address.rpartition(":")
-            nodes.append(f"{host.strip('[]')}|{host.strip('[]')}|{port}")
+            host, port = split_address(address)
+            nodes.append(f"{host}|{host}|{port}")
         return as_bytes(f"{self._version}\n{' '.join(nodes)}\n")

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import TYPE_CHECKING
 
+from client.topology import split_address
 from node.config.security_parameters import Network, read_networks
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ class ClientNetworks:
 def host_of(address: str) -> IPv4Address | IPv6Address | None:
     """The IP address in `host:port`. None for a Unix socket, or a peer that has already disconnected."""
     try:
-        host = ip_address(address.rpartition(":")[0].strip("[]"))
+        host = ip_address(split_address(address)[0])
     except ValueError:
         return None
     return (host.ipv4_mapped or host) if isinstance(host, IPv6Address) else host
