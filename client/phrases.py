@@ -1,6 +1,6 @@
 """The phrases in our own replies by which members and tools decide.
 
-Members of 0.11 send these replies without a code of their own, and know them by these words. So the words
+Members of 0.12 know these replies by these words, because they have no code of their own. So the words
 are a part of the protocol, and must not change. The rest of each reply is free. Give a new reply a code.
 """
 

@@ -50,7 +50,7 @@ async def repair_placement(address: Address, reporter: Reporter, stop: trio.Even
         return
     names = {each.id: each.address for each in views}
     nodes, no_swap = _copies(views), await _why_no_swap(views)
-    for _ in views:  # the members choose roles too, and older ones may undo a repair
+    for _ in views:  # the members choose roles too, and may undo a repair
         repair = next_repair(nodes, may_swap=not no_swap)
         if repair is None:
             break

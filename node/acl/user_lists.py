@@ -6,8 +6,7 @@ register each, and later names share a fixed number of lists, which forget delet
     user/app     on #hash ~app:* +@all
     user/ 17     off users:NAME=RULES;NAME=RULES;NAME=        percent-encoded; no rules: deleted
 
-No user's name has a space. A member before 0.7 takes a list for one user that is off, so the users in it
-cannot log in there.
+No user's name has a space.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from collections.abc import Container, Mapping
 from typing import Final
 from urllib.parse import quote, unquote
 
-OWN_REGISTERS_MAX: Final = 3_072  # with the lists and 500 shards, below the limit of members before 0.7
+OWN_REGISTERS_MAX: Final = 3_072  # leaves the voters room for the lists and 500 shards
 LIST_COUNT: Final = 256
 DELETED_MAX: Final = 16  # per list. A recorded deletion overrides the user in any member's own configuration.
 _MARK: Final = "off users:"

@@ -37,7 +37,7 @@ from node.config.cluster_parameters import compared_values, shared_parameter, sh
 from node.config.config import SetError
 from node.databases import SETTING, MemberDatabases, layout_of
 from node.kinds.change import KindChange, Step, change_in
-from node.network.inquiry import OLDER, POLL_S, Answer, KeptConnections, ask_members
+from node.network.inquiry import POLL_S, Answer, KeptConnections, ask_members
 
 if TYPE_CHECKING:
     from client.login import Login
@@ -58,7 +58,7 @@ class Outcome:
 
     Attributes:
         refusal: names a member that cannot apply it although it did not object; None if there is none.
-        unconfirmed: inquiry.OLDER or SILENT for each member that has not confirmed it, by address.
+        unconfirmed: inquiry.SILENT for each member that has not confirmed it, by address.
     """
 
     refusal: SetError | None = None
@@ -310,8 +310,7 @@ class ClusterSettings:
         primaries = {topology.shards[shard].primary for *_, shard in topology.ranges()}
         for member, answer in [*answers, (topology.members[service.id], self.pending_here())]:
             matters = member.id in primaries or (member.usable and not only_primaries)
-            is_pending = answer and (answer != OLDER or self.kind_change is not None)
-            if is_pending and matters:
+            if answer and matters:
                 reason = "it does not answer" if isinstance(answer, str) else answer[KIND_ROW]
                 reasons.append(f"{member.host}:{member.port}: {reason}")
             primaries.discard(member.id)

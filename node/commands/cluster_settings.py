@@ -34,7 +34,7 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     """The subcommands count as CONFIG SET or CONFIG GET, so they obey the rules and renames of those.
 
     SET name value ..., RESET name ...
-        change all members or none. The reply maps each member that has not confirmed to `older` or `silent`.
+        change all members or none. The reply maps each member that has not confirmed to `silent`.
     GET
         the cluster's settings.
     LOCAL name value ...

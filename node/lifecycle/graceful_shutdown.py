@@ -47,7 +47,7 @@ REDIRECT_MS: Final = 100
 NEAR_MS: Final = 250  # a replica that catches up in this time gets the shard without an earlier pause
 LAGGING_MS: Final = 1000  # one that disconnects sooner is shutting down with us
 FOLLOW_MS: Final = 1000  # for the replicas to connect to a new primary
-CONFIRM_MS: Final = 1000  # for the primary to let a replica go. One before 0.12 never does
+CONFIRM_MS: Final = 1000  # for the primary to let a replica go
 
 
 class Departure:

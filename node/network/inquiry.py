@@ -12,8 +12,6 @@ import trio
 from client.call import connect
 from client.connection import Connection, NoAnswer
 from client.login import present_login
-from client.phrases import Phrase
-from client.resp import ErrorReply
 from client.settings import as_dict
 from node.network.connection_pool import ConnectionPool
 from node.network.endpoints import member_address
@@ -26,11 +24,10 @@ POLL_S: Final = 0.02
 FIRST_POLL_S: Final = 0.000_1  # the decision was sent just before the question, and is about to be applied
 KEPT_S: Final = 5.0
 ASKED_AT_ONCE: Final = 64
-OLDER: Final = "older"
 SILENT: Final = "silent"
 
 type Answer = Mapping[str, str] | str
-"""The member's reason for each name that it refuses; or OLDER or SILENT."""
+"""The member's reason for each name that it refuses; or SILENT."""
 
 log = logging.getLogger("grapevine.cluster")
 
@@ -119,7 +116,5 @@ async def _poll(connection: Connection, words: Sequence[str], revision: int, tim
                 pause_s = min(2 * pause_s, POLL_S)
             case [int(), *refused]:
                 return as_dict(refused)
-            case ErrorReply(text=text) if "unknown subcommand" in text or Phrase.CONFIG_USAGE.is_in(text):
-                return OLDER
             case other:
                 raise NoAnswer(f"it answers {other!r:.100}")

@@ -5,7 +5,7 @@ uses it as a hidden database (node/engine/data/hidden_databases.py). So the repl
 which is refused if those databases hold keys. While it is attached, clients cannot select them and slots do
 not migrate.
 
-A member that announces no number has one database. That includes older versions.
+A member that announces no number has one database.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The types of JSON values in the rows of FT.AGGREGATE.
 
 A shard loads each value as text, and a string without its quotes. For a pipeline, it puts MARK before a
-number, a boolean or null, and before a string that begins with MARK. A shard of 0.9 marks nothing.
+number, a boolean or null, and before a string that begins with MARK.
 """
 
 from __future__ import annotations
@@ -45,10 +45,8 @@ def typed(text: bytes) -> bytes | None:
         return None
     if unmarked in (b"true", b"false") or _is_integer(unmarked):
         return JsonScalar(unmarked)
-    try:
-        number = float(unmarked)
-    except ValueError:  # a string from a shard of 0.9
-        return text
+
+    number = float(unmarked)
     # One spelling for each number, so that 5 and 5.0 are one group.
     is_whole = number.is_integer() and abs(number) < 2**63
     return JsonScalar(b"%d" % number if is_whole else repr(number).encode())

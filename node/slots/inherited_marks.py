@@ -83,7 +83,7 @@ class InheritedMarks:
             if reply == b":0":
                 ended.append(slot)
             elif not reply.startswith((b"-TRYAGAIN", b"-LOADING", b"-BUSY")):
-                self.slots.discard(slot)  # the move goes on, or an older member cannot tell
+                self.slots.discard(slot)  # the move goes on
 
     async def _unmark(self, slots: list[int]) -> None:
         node = self._node

@@ -1,6 +1,6 @@
 """What a drop-in remembers in order to tell its copies of the data apart. All of it blocks.
 
-It is apart from record.py, whose file the members of 0.11 must still read. The same lock guards both.
+It is apart from record.py, whose file the members of 0.12 must still read. The same lock guards both.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from node.config.cluster_parameters import why_not_shared
 from node.config.config import SetError
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.engine.requests.reply import CommandError
-from node.network.inquiry import OLDER, SILENT
+from node.network.inquiry import SILENT
 from tests.node.follow.clusters import start_ours
 from tests.support.in_process import call
 from tests.support.waiting import until
@@ -149,15 +149,12 @@ async def test_whatever_passes_the_checks_can_be_applied(node):
         config.hold({row.name: before})
 
 
-@pytest.mark.parametrize(("error", "verdict"), [("ERR unknown subcommand", OLDER), ("ERR busy", SILENT)])
-async def test_a_member_that_does_not_confirm_is_named(pair, monkeypatch, error, verdict):
+async def test_a_member_that_does_not_confirm_is_named(pair, monkeypatch):
     def fails(_session):
-        raise CommandError(error)
+        raise CommandError("ERR busy")
 
     monkeypatch.setattr(cluster_settings, "_settings", fails)
-    assert await pair.nodes[0].settings.set([("hz", "20")]) == Outcome(
-        None, {str(pair.addresses[1]): verdict}
-    )
+    assert await pair.nodes[0].settings.set([("hz", "20")]) == Outcome(None, {str(pair.addresses[1]): SILENT})
 
 
 async def test_an_objection_is_heard_though_the_kept_connection_was_dropped_silently(pair, monkeypatch):

@@ -110,7 +110,7 @@ def test_empty_input_gives_no_rows(shop, query):
 
 
 def test_a_string_may_begin_with_the_mark():
-    assert (typed(b"\xff\xffnull"), typed(b"\xffolder")) == (b"\xffnull", b"\xffolder")
+    assert typed(b"\xff\xffnull") == b"\xffnull"
 
 
 @pytest.mark.parametrize(
