@@ -184,6 +184,23 @@ def test_forgotten_values_of_a_drop_in_are_named_first(release):
     assert "delete" not in str(refusal.value)
 
 
+@pytest.mark.parametrize(
+    "backups",
+    [
+        "backups.target=s3://a-bucket/cache",
+        "config.snapshot-target=s3://a-bucket/cache,config.snapshot-retention-limit=7",
+    ],
+)
+def test_an_upgrade_stops_the_backups_only_on_request(release, backups):
+    release.apply(backups)
+    with pytest.raises(HelmError, match="would stop the backups"):
+        release.render("image.tag=next")
+    assert "s3://a-bucket/cache" in release.render(f"{backups},image.tag=next")
+
+    assert "snapshot-target" not in release.apply("backups.target=")
+    assert "grapevine:next" in release.render("image.tag=next")
+
+
 def test_persistence_cannot_begin_on_volumes_without_room(release):
     release.apply("shards=1")
     release.orphan_pods(claims="128Mi")

@@ -74,7 +74,7 @@ tiering: # values that do not fit into a node's memory go to a local SSD (docs/o
   storageClass: "" # for a claim that lives as long as its pod; default: an emptyDir on the machine's own disk
 
 backups: # one a day, streamed to an S3-compatible store (docs/operate/backup.md). They need no persistence
-  target: "" # s3://BUCKET/PREFIX turns them on
+  target: null # s3://BUCKET/PREFIX turns them on, and "" turns them off again
   retentionDays: 7 # 1 to 35
   window: 03:00-04:00 # UTC
 

@@ -1,4 +1,4 @@
-{{- /* Refuses what Kubernetes would refuse half way through an upgrade, and more memory on volumes without room for it. Renders nothing. */}}
+{{- /* Refuses what Kubernetes would refuse half way through an upgrade, forgotten values, and more memory on volumes without room for it. Renders nothing. */}}
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- $name := include "grapevine.fullname" . }}
 {{- $space := .Release.Namespace }}
@@ -10,6 +10,14 @@
 {{- $installed := lookup "v1" "ConfigMap" $space $name | dig "metadata" "annotations" "grapevine/fixed" $wanted }}
 {{- if ne $installed $wanted }}
 {{- fail (printf "a running release cannot change from (%s) to (%s): repeat its values, or install a second release and migrate the data" $installed $wanted) }}
+{{- end }}
+
+{{- /* Nobody would notice that the backups have stopped, until one is needed. */}}
+{{- $installedConf := lookup "v1" "ConfigMap" $space $name | dig "data" "grapevine.conf" "" }}
+{{- $hasBackups := regexMatch "(?m)^snapshot-target +.?s3://" $installedConf }}
+{{- $isDecided := or (kindIs "string" .Values.backups.target) (hasKey .Values.config "snapshot-target") }}
+{{- if and $hasBackups (not $isDecided) }}
+{{- fail "this upgrade would stop the backups: repeat the release's values (helm get values), or turn them off with --set backups.target=" }}
 {{- end }}
 {{- end }}
 
