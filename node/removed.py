@@ -1,7 +1,7 @@
-"""Redirects commands about the whole cluster away from a node that was removed from it.
+"""Keeps commands about the whole cluster away from a member that was removed from it, or has yet to join.
 
-Such a node has the last slot map and nothing else. It would deny that an index exists, and acknowledge an
-invalidation or a new user that no member ever learns of.
+Such a member would deny that an index exists, and acknowledge an invalidation or a new user that no other
+ever learns of. It redirects them while it has the last slot map, and otherwise refuses them.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from node.network.background_jobs import Job
 
 HAS_LEFT: Final = "CLUSTERDOWN this member has left its cluster, so the outcome is unknown: ask another one"
+WAS_REMOVED: Final = "CLUSTERDOWN this member was removed from its cluster: ask another one, or let it join"
+NOT_JOINED: Final = "CLUSTERDOWN this member has not joined its cluster yet: try again"
 
 
 def redirect_if_removed(session: Session) -> None:
@@ -44,10 +46,11 @@ def unless_removed(session: Session, job: Job, *, is_repeatable: bool = True) ->
     Args:
         is_repeatable: a second run does no harm, so the job may end with MOVED, which clients follow unasked.
     Raises:
-        CommandError: MOVED, if the node is removed already.
+        CommandError: the node is removed already, or has not joined yet.
     """
     redirect_if_removed(session)
     process = process_of(session)
+    _check_has_cluster(process)
     cluster_id = _cluster_id(process)
 
     def check_membership() -> None:
@@ -79,12 +82,25 @@ def as_member(router: ProcessContext) -> Iterator[None]:
     assert member is not None
     if member.health.is_removed:
         raise CommandError(HAS_LEFT)  # not a plain refusal: a transaction has changed one shard already
-    if member.service.seeds and len(member.topology.members) == 1:
-        raise CommandError("CLUSTERDOWN this router has not joined its cluster yet: try again")
+    _check_has_cluster(router)
 
     cluster_id = _cluster_id(router)
     yield
     _check_still_in(router, cluster_id)
+
+
+def _check_has_cluster(process: ProcessContext) -> None:
+    """Raises CommandError if the member would vote alone on a change that is meant for other members too."""
+    member = process.cluster
+    if member is None:
+        return
+
+    if member.health.is_removed:
+        raise CommandError(WAS_REMOVED)
+
+    is_alone = len(member.topology.members) == 1 and not member.topology.ranges()
+    if is_alone and member.service.seeds:
+        raise CommandError(NOT_JOINED)
 
 
 def _cluster_id(process: ProcessContext) -> str | None:

@@ -56,6 +56,7 @@ from node.engine.requests.databases import hides
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Verbatim
 from node.network.client_ports import TOKEN_BYTES_MAX, TOKEN_NOTE
 from node.network.endpoints import member_for, topology_for
+from node.removed import unless_removed
 from node.slot_databases import slot_size
 from node.slots.setslot import SLOT_HAS_KEYS
 from node.slots.shard_ids import shard_id_of
@@ -561,7 +562,7 @@ def shape(session: Session, args: list[bytes]) -> Reply:
         await member.service.propose(SHAPE_REGISTER, change)
         return OK
 
-    return member.background_jobs.start(session, decide)
+    return member.background_jobs.start(session, unless_removed(session, decide))
 
 
 def _wanted_shape(session: Session, shards: bytes, replicas: bytes) -> Shape:

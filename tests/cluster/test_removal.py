@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from client.ports import free_ports
-from node.removed import HAS_LEFT
+from node.removed import HAS_LEFT, NOT_JOINED, WAS_REMOVED
 from tests.cluster.access import cli_options, connect, open_socket
 from tests.cluster.local import LocalCluster, process, raw, running_cluster
 from tests.support.waiting import wait_until
@@ -55,7 +55,7 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
     assert raw(second, "GET key:7")[0].startswith("-MOVED ")
     for line in ("INVALIDATE GONE t", "ACL SETUSER ann on", "ACL DELUSER ann", "FT._LIST", "FT.SEARCH i *"):
         assert raw(second, line)[0].startswith("-MOVED 0 "), line
-    for line in ("FOLLOW START 127.0.0.1:1", "FOLLOW FENCE x", "FOLLOW STOP FORCE"):
+    for line in ("FOLLOW START 127.0.0.1:1", "FOLLOW FENCE x", "FOLLOW STOP FORCE", "CLUSTER SHAPE 4 1"):
         assert raw(second, line)[0].startswith("-MOVED 0 "), line
     wait_until(lambda: ids[second] not in listed(cluster, cluster.router_port))
     for port in (entry, cluster.proxy_port):
@@ -71,6 +71,8 @@ def test_what_del_node_and_forget_remove_stays_away(own_cluster: LocalCluster) -
     for port in (first, second):
         assert listed(cluster, port) == {ids[port]}
         assert raw(port, "GET key:7")[0].startswith("-CLUSTERDOWN ")
+        for line in (*CHANGES, "INVALIDATE GONE t", "CLUSTER SHAPE 4 1"):
+            assert raw(port, line)[0] == f"-{WAS_REMOVED}", line
     checked = subprocess.run(
         ["redis-cli", *cli_options(entry), "--cluster", "check", f"127.0.0.1:{entry}"],
         capture_output=True, text=True, timeout=60, check=False,
@@ -227,16 +229,31 @@ def has_setting(port: int, name: str, value: str) -> bool:
         return client.config_get(name) == {name: value}
 
 
+def is_listening(port: int) -> bool:
+    with suppress(OSError):
+        return bool(raw(port, "PING"))
+    return False
+
+
+def test_a_node_acknowledges_no_change_before_it_has_joined(tmp_path: Path) -> None:
+    port, absent_seed = free_ports(2)
+    words = ("node", "--port", str(port), "--join", f"127.0.0.1:{absent_seed}", "--dir", str(tmp_path))
+
+    with process(*words, "--cluster", log=tmp_path / "log"):
+        wait_until(lambda: is_listening(port))
+        for line in (*CHANGES, "CLUSTER SHAPE 4 1"):
+            assert raw(port, line) == [f"-{NOT_JOINED}"], line
+
+        # With slots, it has founded a cluster.
+        assert raw(port, "CLUSTER ADDSLOTSRANGE 0 16383") == ["+OK"]
+        assert raw(port, "ACL SETUSER ann on") == ["+OK"]
+
+
 def test_a_router_acknowledges_no_setting_before_it_has_joined(tmp_path: Path) -> None:
     port, absent_seed = free_ports(2)
     words = ("router", "--port", str(port), "--join", f"127.0.0.1:{absent_seed}", "--dir", str(tmp_path))
 
-    def is_listening() -> bool:
-        with suppress(OSError):
-            return bool(raw(port, "PING"))
-        return False
-
     with process(*words, "--set", "router-mode=proxy", "--set", "router-proxy-port=0", log=tmp_path / "log"):
-        wait_until(is_listening)
+        wait_until(lambda: is_listening(port))
         for setting in ("spread-databases 4", "requirepass another"):
             assert "has not joined" in raw(port, f"CONFIG SET {setting}")[0], setting
