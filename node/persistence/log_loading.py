@@ -28,6 +28,7 @@ from node.engine.data.hidden_databases import own_database
 from node.engine.data.rdb import SLOTS_ARRIVING
 from node.engine.files.log_scan import LogScan, find_mark
 from node.engine.requests.engine import Engine
+from node.engine.requests.followed_stream import REDISJSON_NOTE
 from node.engine.requests.session import Session
 from node.persistence.loading import READ_BYTES, Loader, LoadError, adopt_state, loading_file
 from node.persistence.manifest import LogFile, LogManifest
@@ -216,6 +217,7 @@ class LogLoader:
         self._total_bytes = 0
         self._found: list[ScannedFile] = []
         self._slots_arriving = False  # whether the base was written by a cluster's member
+        self._is_from_valkey = False  # whether Valkey wrote the base
         self._databases: dict[str, int] = {}  # cluster-databases by increment, if its first line states it
 
     async def read_manifest(self) -> LogManifest | None:
@@ -312,6 +314,7 @@ class LogLoader:
         if await self._is_snapshot(path):
             decoder = await self._loader.load_snapshot(path, self._engine.keyspace, keep_expired=True)
             self._slots_arriving = SLOTS_ARRIVING in decoder.aux
+            self._is_from_valkey = b"valkey-ver" in decoder.aux
             adopt_state(self._engine, decoder, path)
             stream_position = StreamPosition.from_facts(decoder.aux)
             begin = decoder.offset
@@ -375,6 +378,8 @@ class LogLoader:
         session = Session(engine)
         if scan.mark_count:  # a file without marks is replayed from its first byte, in database 0
             session.database = engine.keyspace.database_count - 1 if database is None else database
+        elif not self._is_from_valkey:  # it is Redis's, whose JSON writes mean what a client's do
+            session.notes = {REDISJSON_NOTE: True}
         session.start_applying(engine.effects.offset, from_file=True)
 
         def take(piece: memoryview) -> bool:

@@ -125,6 +125,7 @@ class Link:
         self._line = b""  # a line that has not ended yet
         self._awaited: list[str] = []  # the handshake commands whose replies are outstanding
         self._grapevine = False
+        self._knows_version = False  # the primary has accepted REPLCONF version, as Valkey does
         self._primary_epoch = -1  # as it has said in the handshake
         self._offered: Position | None = None  # the position of the full sync in progress
         self._followed: tuple[str, int] | None = None  # (member, epoch) that our data came from
@@ -308,7 +309,7 @@ class Link:
         commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *ours))
         self._awaited.append("REPLCONF")
         commands.append((b"REPLCONF", b"version", VALKEY_READ))
-        self._awaited.append("REPLCONF")
+        self._awaited.append("VERSION")
         if self._myself.cluster_databases > 1:
             commands.append((b"REPLCONF", b"cluster-databases", b"%d" % self._myself.cluster_databases))
             self._awaited.append("DATABASES")
@@ -350,6 +351,9 @@ class Link:
             return Cause.NOT_READY, f"is not ready: {text[1:]}"
         if not failed and not line.startswith(b"+"):
             return Cause.PROTOCOL, f"answered {awaited} with {text[:80]!r}"
+        if awaited == "VERSION":
+            self._knows_version = not failed
+
         match awaited:
             case "AUTH" if self.target.member_id and "without any password configured" in text:
                 pass  # in a cluster `masterauth` is set first, and the password afterwards
@@ -368,6 +372,11 @@ class Link:
                     return Cause.DENIED, f"answered REPLCONF with: {text[1:]}"
                 # Other errors come from an old Redis that lacks the option. PSYNC may still work.
         return None
+
+    @property
+    def is_from_redis(self) -> bool:
+        """Whether the last handshake was with neither Grapevine nor Valkey 8 or later."""
+        return not (self._grapevine or self._knows_version)
 
     def _check_grapevine(self, text: str) -> tuple[Cause, str] | None:
         assert self.target is not None

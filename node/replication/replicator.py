@@ -21,6 +21,7 @@ from gossip.timer_alignment import IDLE_BEAT_MS, on_beat
 from node import shard_state
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine
+from node.engine.requests.followed_stream import NO_JSON_NOTE
 from node.engine.requests.reply import CLOSED_BY_PEER
 from node.engine.requests.session import Session
 from node.network.tcp_health import LOST_RETRANSMISSIONS
@@ -454,6 +455,8 @@ class Replicator:
         session = Session(self._engine, address=target.address if target is not None else "")
         session.database = self._stream_database
         session.start_applying(stream.position.offset)
+        if self.link.is_from_redis:
+            session.notes = {NO_JSON_NOTE: True}
         self.session = session
         self._received_bytes = 0
         self.acknowledge()

@@ -1,7 +1,7 @@
 """The JSON.* commands, with the replies and error texts of RedisJSON.
 
 A write is replicated only if it changed the document, and in a form that valkey-json reads in the same way (effects.pyx).
-The writes of a stream or a log have valkey-json's meaning (replay.pyx), except those of a followed RedisJSON.
+The writes of a stream or a log have valkey-json's meaning (replay.pyx), except those of RedisJSON.
 """
 
 from libc.math cimport isinf
@@ -39,7 +39,7 @@ from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 
-from node.engine.requests.followed_stream import REDISJSON_NOTE
+from node.engine.requests.followed_stream import NO_JSON_NOTE, REDISJSON_NOTE
 from node.engine.requests.reply import CommandError
 
 cdef enum:
@@ -66,6 +66,9 @@ cdef int _run(Session s, handler_fn handler) except -1:
     global spare
     cdef Request r = spare if spare is not None else Request()
     cdef Py_ssize_t mark = s.out.used_bytes
+    if s.apply_stream and s.notes is not None and NO_JSON_NOTE in s.notes:
+        return s.reply_error_bytes(b"ERR REPLICAOF cannot copy the writes of RedisJSON exactly: use grapevine follow")
+
     spare = None
     r.memory.never_refused = s.apply_stream
     r.path.is_replayed = r.parser.keeps_spelling = s.apply_stream and not (s.notes is not None and REDISJSON_NOTE in s.notes)

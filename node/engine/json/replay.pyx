@@ -1,7 +1,7 @@
 """The meaning of JSON writes in streams and logs, where it differs from a client's. It must never change.
 
 Releases up to 0.12 followed valkey-json, and logged and replicated their clients' commands as they came. Later ones send only
-what both readings agree on (effects.pyx). So every stream is read as 0.12 read it, and nobody needs to know who wrote it.
+what both readings agree on (effects.pyx). So every stream but Redis's is read as 0.12 read it, whichever release wrote it.
 The rest of that reading is behind `Path.is_replayed` and `Parser.keeps_spelling`.
 """
 

@@ -4,6 +4,9 @@ from node.engine.data.translation import Translation
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
 
+REDISJSON_NOTE: str
+NO_JSON_NOTE: str
+
 class CannotFollow(Exception): ...
 
 class StreamFilter:

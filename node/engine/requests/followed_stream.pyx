@@ -46,6 +46,7 @@ cdef enum:
     UNIT_BYTES_MAX = 1073741824
 
 REDISJSON_NOTE = "redisjson"  # in Session.notes: the source's JSON writes have RedisJSON's meaning
+NO_JSON_NOTE = "no json"  # there too: they have that meaning, but our log and our replicas would get them untranslated
 
 
 class CannotFollow(Exception):

@@ -95,6 +95,37 @@ def test_redis_and_we_load_each_others_directories(tmp_path: Path, seed: int) ->
         assert ours.call(b"DEBUG", b"DIGEST") == mine
 
 
+@pytest.mark.parametrize(
+    ("writer", "document", "expiry_ms"),
+    [(b"redis-ver", b'{"a":"x","b":0}', 4_000_000_000_000), (b"valkey-ver", b'{"a":"","b":0}', -1)],
+)
+def test_json_writes_in_another_servers_log_mean_what_they_did_there(
+    tmp_path: Path, writer: bytes, document: bytes, expiry_ms: int
+) -> None:
+    directory = tmp_path / "a" / "appendonlydir"
+    directory.mkdir(parents=True)
+    aux = b"\xfa%c%b\x058.0.0" % (len(writer), writer)
+    (directory / "appendonly.aof.1.base.rdb").write_bytes(b"REDIS0011" + aux + b"\xff" + bytes(8))
+    (directory / "appendonly.aof.1.incr.aof").write_bytes(
+        request([b"SELECT", b"0"])
+        + request([b"JSON.SET", b"k", b"$", b"1"])
+        + request([b"PEXPIREAT", b"k", b"4000000000000"])
+        + request([b"JSON.SET", b"k", b"$", b'{"a":"x","b":1}'])
+        + request([b"JSON.CLEAR", b"k", b"$.*"])
+    )
+    (directory / "appendonly.aof.manifest").write_text(
+        "file appendonly.aof.1.base.rdb seq 1 type b\nfile appendonly.aof.1.incr.aof seq 1 type i\n"
+    )
+
+    with Lasting(tmp_path / "a", *LOG) as node:
+        for starts in (1, 2):  # the second also loads what the first has appended
+            node.start()
+            assert node.call(b"JSON.GET", b"k") == document
+            assert node.call(b"PEXPIRETIME", b"k") == expiry_ms
+            assert node.call(b"INCR", b"starts") == starts
+            node.kill()
+
+
 def cut(log: bytes) -> bytes:
     return log[:-100]
 

@@ -10,6 +10,7 @@ from functools import partial
 import pytest
 import trio
 
+from client.resp import encode_command
 from node.command_table import command
 from node.engine.data.audit import audit
 from node.engine.requests.reply import Reply, Status
@@ -371,6 +372,32 @@ async def half_a_sync(replica: PartsNode) -> AsyncIterator[None]:
             await until(lambda: replica.engine.keyspace.exists(0, b"k"))
             yield
         await until(lambda: replica.replication.link.state is not LinkState.LOADING)
+
+
+@pytest.mark.parametrize("is_valkey", [False, True], ids=["redis", "valkey"])
+async def test_a_replica_applies_no_json_write_whose_meaning_it_would_change(is_valkey: bool) -> None:
+    unknown = b"-ERR Unrecognized REPLCONF option\r\n"
+    snapshot = b"REDIS0009\xff" + bytes(8)
+    listener = (await trio.open_tcp_listeners(0, host="127.0.0.1"))[0]
+    async with listener, running(1) as (replica,):
+        replica.replication.replicate("127.0.0.1", listener.socket.getsockname()[1])
+        async with await listener.accept() as stream:
+            await stream.receive_some()
+            await stream.send_all(
+                b"+PONG\r\n+OK\r\n+OK\r\n" + (b"+OK\r\n" if is_valkey else unknown) + unknown
+            )
+            await stream.receive_some()
+            await stream.send_all(b"+FULLRESYNC %b 100\r\n$%d\r\n%b" % (b"a" * 40, len(snapshot), snapshot))
+            await until(lambda: replica.replication.link.state is LinkState.ONLINE)
+
+            await stream.send_all(encode_command("JSON.SET", "k", "$", "{}"))
+            if is_valkey:
+                await until(lambda: replica.engine.keyspace.exists(0, b"k"))
+            else:
+                async with clients(replica) as (client,):
+                    await until(lambda: replica.replication.link.state is not LinkState.ONLINE)
+                    assert b"use grapevine follow" in await client(b"INFO", b"replication")
+                assert not replica.engine.keyspace.exists(0, b"k")
 
 
 async def test_a_full_sync_that_is_cut_off_leaves_nothing_electable() -> None:
