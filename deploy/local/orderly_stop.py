@@ -24,6 +24,7 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply
 from deploy.local.child import EXIT_S, Child
+from deploy.local.first_snapshots import take_first_snapshots
 from deploy.local.last_save import LastSave
 from deploy.local.life import Stage
 from deploy.local.refused_stop import NOT_SAVED, find_unable_primary
@@ -78,6 +79,7 @@ class OrderlyStop:
     async def run(self) -> None:
         cluster = self._cluster
         with mark_stopping(cluster.plan.directory), self._steps:
+            await cluster.run_until(_is_killing, self._begin_saving)
             await cluster.run_until(_is_killing, self._check_primaries)
             await trio.lowlevel.checkpoint_if_cancelled()
             await self._end_clients()
@@ -101,6 +103,10 @@ class OrderlyStop:
             await cluster.run_until(_is_killing, self._shutdown.refuse)
             if self._shutdown.has_ended_clients:
                 await self._end("router", cluster.children_of("router"))
+
+    async def _begin_saving(self) -> None:
+        if self._may_refuse() and (name := await take_first_snapshots(self._cluster.plan)):
+            self._refuse(name)
 
     async def _check_primaries(self) -> None:
         if self._may_refuse() and (name := await find_unable_primary(self._cluster.plan, self._options)):

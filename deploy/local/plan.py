@@ -165,6 +165,8 @@ def describe_data(settings: Sequence[str]) -> str:
         return "data     in memory, and on disk in a log (appendonly yes)"
     if last.get("save", "").strip('"') and last.get("dbfilename") != "":
         return f"data     in memory, and in periodic snapshots (save {last['save']})"
+    if "save" not in last and last.get("dbfilename") != "":
+        return "data     in memory, and saved at a stop; --set appendonly=yes keeps it through a crash"
     if last.get("tiering-dir"):
         return "data     in memory and tiering-dir, until a node stops; --set appendonly=yes keeps it"
     return "data     in memory only; --set appendonly=yes keeps it on disk as well"

@@ -22,12 +22,13 @@ from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dum
 from deploy.local.access.own_login import enter_own
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.child import Spawner
+from deploy.local.first_snapshots import find_unsaved_primaries, take_first_snapshots
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher
 from deploy.local.life import Stage
 from deploy.local.orders import stop
-from deploy.local.plan import ProcessPlan
+from deploy.local.plan import ClusterPlan, ProcessPlan
 from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
 from deploy.local.refused_stop import describe_refusal, find_unable_primary
@@ -60,11 +61,19 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
     began = time.monotonic()
     launcher = record.launcher
     plan = record.plan(directory)
-    last_save = trio.run(LastSave.ask, plan) if find_running(plan, record) else LastSave(plan)
+    running = find_running(plan, record)
     if dry_run:
-        count = len(find_running(plan, record))
-        reporter.note(f"would stop {count} processes of the cluster in {directory}; {last_save.outlook()}")
+        outlook = trio.run(_outlook, plan) if running else LastSave(plan).outlook()
+        reporter.note(f"would stop {len(running)} processes of the cluster in {directory}; {outlook}")
         return 0
+
+    if running and record.formed:
+        unable = trio.run(take_first_snapshots, plan)
+        if unable and not force:
+            reporter.failed(describe_refusal(directory, unable))
+            return 1
+
+    last_save = trio.run(LastSave.ask, plan) if running else LastSave(plan)
     watch = _SaveWatch(last_save, force=force)
     if launcher is not None and is_alive(launcher):
         reporter.progress(f"waiting for the launcher (process {launcher.pid}) to stop the cluster")
@@ -109,6 +118,13 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
         return 1
     reporter.note(text)
     return 0
+
+
+async def _outlook(plan: ClusterPlan) -> str:
+    """What a stop would do with the data."""
+    if await find_unsaved_primaries(plan):
+        return f"the data stays in {plan.directory}"
+    return (await LastSave.ask(plan)).outlook()
 
 
 class _SaveWatch:

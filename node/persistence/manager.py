@@ -376,6 +376,7 @@ class Persistence(DataFiles):
             ("grapevine_disk_failure", self.failure),
             ("grapevine_rdb_save_due", self.is_save_due),
             ("grapevine_rdb_has_rules", bool(self._rules)),
+            ("grapevine_rdb_awaits_first_save", self._awaits_first_save),
             ("grapevine_local_drop_in", self._is_drop_in),
             ("grapevine_given_up_copy", self._given_up),
             ("grapevine_aof_dropped_bytes", stored.dropped_bytes),
@@ -699,10 +700,22 @@ class Persistence(DataFiles):
     def _rules_text(self) -> str:
         """The `save` rules in effect."""
         config = self._config
-        is_set = "save" in config.given or config.held("save").source != "file"
-        if self._has_snapshot and not (is_set or config.flag("appendonly")):
+        if self._has_snapshot and self._is_unchosen:
             return config.text("save") or DEFAULTS["redis"]["save"]
         return config.text("save") if self.has_file else ""
+
+    @property
+    def _is_unchosen(self) -> bool:
+        """Whether the owner has neither set `save` nor turned the AOF on."""
+        config = self._config
+        is_set = "save" in config.given or config.held("save").source != "file"
+        return not (is_set or config.flag("appendonly"))
+
+    @property
+    def _awaits_first_save(self) -> bool:
+        """Whether only the lack of a snapshot keeps this node from saving when it stops."""
+        discards = "nosave" in self._config.text("shutdown-on-sigterm").split()
+        return self._is_unchosen and self.has_file and not self._rules and not discards
 
     def _choose_rules(self) -> None:
         self._rules = parse_rules(self._rules_text)

@@ -30,7 +30,7 @@ from deploy.backups import backup, restore
 from deploy.backups.log_source import open_source
 from deploy.backups.verify import read_source
 from deploy.local.adoption import find_running
-from deploy.local.processes import send_signal
+from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
 from deploy.operations import cluster_mode, recovery, scale_local, shutdown
@@ -198,8 +198,40 @@ def group(tmp_path):
     kill_leftovers(tmp_path)
 
 
-def test_commands_refuse_or_name_the_loss_of_data_that_is_in_memory_only(group):
+@pytest.mark.parametrize("way", ["down", pytest.param("SIGTERM", marks=pytest.mark.long)])
+def test_a_cluster_without_a_chosen_persistence_keeps_its_data_through_a_stop(group, tmp_path, way):
+    pair = group(replicas=1)
+    assert "the data stays in" in grapevine("down", "--dry-run", "--dir", str(tmp_path)).stdout
+    assert list(tmp_path.glob("*/dump.rdb")) == []
+
+    if way == "down":
+        assert "the data stays in" in grapevine("down", "--dir", str(tmp_path)).stdout
+    else:
+        launcher = read_record(tmp_path).launcher
+        os.kill(launcher.pid, signal.SIGTERM)
+        wait_until(lambda: not is_alive(launcher))
+
+    pair.up()
+    assert pair.call("GET", "k") == b"precious"
+
+
+@pytest.mark.long
+def test_a_stop_is_called_off_if_the_first_snapshot_fails(group, tmp_path):
     alone = group()
+    (tmp_path / f"node-{alone.nodes[0]}/dump.rdb/x").mkdir(parents=True)
+
+    done = grapevine("down", "--dir", str(tmp_path))
+    assert (done.returncode, "cannot save its data and keeps running" in done.stderr) == (1, True)
+
+    os.kill(read_record(tmp_path).launcher.pid, signal.SIGTERM)
+    wait_until(lambda: "the stop is called off" in (tmp_path / "launcher.log").read_text())
+    assert alone.call("APPEND", "k", "!") == len("precious!")
+
+    assert "in memory only" in grapevine("down", "--force", "--dir", str(tmp_path)).stdout
+
+
+def test_commands_refuse_or_name_the_loss_of_data_that_is_in_memory_only(group):
+    alone = group("save=")
     for words in (("restart",), ("enable-cluster",), ("enable-cluster", "--yes")):
         done = grapevine(*words, "--dir", str(alone.directory))
         assert (done.returncode, "has no replica that can take over" in done.stderr) == (1, True)

@@ -143,11 +143,11 @@ def test_invalid_settings_and_zones_are_rejected(
 @pytest.mark.parametrize(
     ("settings", "told"),
     [
-        ((), "in memory only"),
+        ((), "saved at a stop"),
         (("save=",), "in memory only"),
         (("save=3600 1",), "save 3600 1"),
         (("APPENDONLY=yes", "save=3600 1"), "appendonly yes"),
-        (("appendonly=yes", "appendonly=no"), "in memory only"),
+        (("appendonly=yes", "appendonly=no"), "saved at a stop"),
     ],
 )
 def test_up_shows_whether_data_is_persisted(settings: tuple[str, ...], told: str) -> None:
