@@ -26,6 +26,7 @@ from node.backups.manager import Backups
 from node.cluster.applied_settings import AppliedSettings
 from node.cluster.health import ClusterHealth
 from node.cluster.serving import State
+from node.cluster.settings import database_fields
 from node.cluster.shard_change import join_shard, leave_shard
 from node.cluster.shard_role import ShardRole
 from node.cluster.tags import NodeTags
@@ -323,7 +324,11 @@ class Node:
         self.follow.cluster_id = lambda: process.cluster.prefix
         self.info_sections = {
             "replication": lambda: report.info_fields(self.replication, process.now_ms()),
-            "cluster": lambda: (*self.cluster.info_fields(), *self.follow.info_fields()),
+            "cluster": lambda: (
+                *self.cluster.info_fields(),
+                *self.follow.info_fields(),
+                *database_fields(self.config),
+            ),
         }
 
     async def _move(self, primary: str) -> None:

@@ -192,7 +192,7 @@ class ClusterSettings:
             ("grapevine_settings_count", len(decided.values())),
             ("grapevine_settings_refused", ",".join(sorted(self.applied.refused))),
             ("grapevine_shard_number", self._numbers.by_shard.get(shard_id, 0)),
-            *self._config.rendered(_database_fields),
+            *self._config.rendered(database_fields),
         ]
         if (change := change_in(decided)) is not None:
             fields.append(("grapevine_databases_change", change.text))
@@ -439,7 +439,8 @@ def _decided_at(settings: Settings, revision: int) -> dict[str, str | None]:
     return {name: each.value for name, each in settings.by_name.items() if each.revision == revision}
 
 
-def _database_fields(config: Config) -> tuple[tuple[str, object], ...]:
+def database_fields(config: Config) -> tuple[tuple[str, object], ...]:
+    """What INFO tells followers and tools about the layout of the databases."""
     layout = layout_of(config)
     return (
         ("grapevine_databases_setting", config.text(SETTING)),
