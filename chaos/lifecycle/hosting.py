@@ -59,7 +59,7 @@ async def application(
     Raises:
         Failure: a promise to it is broken.
     """
-    port = proxy_port_in(region.record.settings)  # a cluster from before 0.8 has none
+    port = proxy_port_in(region.record.settings)
     if harm is None or not port or not has_redis_py():
         yield
         return

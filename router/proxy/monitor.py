@@ -137,7 +137,7 @@ class Monitor:
         elif is_queued and name in ("exec", "discard"):
             del self._in_multi[address]
 
-        # A redirected EXEC is not shown, and a node of 0.11 shows the tokens in HELLO.
+        # A redirected EXEC is not shown, so our own HELLO or CLIENT PREFIX can seem to be queued.
         is_inner = source == b"lua" or (is_queued and name not in ("hello", "client|prefix"))
         if (is_inner or name not in ANSWERED_BY_ROUTER) and not PROBE.match(line):
             self._pass_on(line)

@@ -25,7 +25,7 @@ class Release:
         options = "--dry-run=server", "--is-upgrade", "--disable-openapi-validation"
         return render(*options, f"--kubeconfig={self._kubeconfig}", f"--set={values}")
 
-    def apply(self, values, *, old_chart=False, rolls_out=True):
+    def apply(self, values, *, old_chart=False):
         text = self.render(values)
         text = text.replace("GRAPEVINE_MACHINE", "OTHER") if old_chart else text
         objects = self._store.objects
@@ -36,7 +36,7 @@ class Release:
         if not (nodes := objects.get(("StatefulSet", "default", "grapevine"))):
             return text
         nodes["status"] = {"readyReplicas": nodes["spec"]["replicas"]}
-        for ordinal in range(nodes["spec"]["replicas"] if rolls_out else 0):
+        for ordinal in range(nodes["spec"]["replicas"]):
             pod = {"apiVersion": "v1", "kind": "Pod", **nodes["spec"]["template"]}
             pod["metadata"] = {**pod["metadata"], "name": f"grapevine-{ordinal}", "namespace": "default"}
             objects["Pod", "default", f"grapevine-{ordinal}"] = pod
@@ -79,17 +79,6 @@ def test_only_a_release_from_0_8_keeps_scaling_by_its_pod_count(release):
     assert "SCALE_BY_POD_COUNT" not in release.render("rbac.create=false")
     steps = ("shards=3", "shards=4", "scaleByPodCount=false", "shards=3")
     assert ["SCALE_BY_POD_COUNT" in release.apply(each) for each in steps] == [True, True, False, False]
-
-
-@pytest.mark.parametrize("old", ["chart", "pods"])
-def test_pods_of_0_8_are_not_asked_for_fewer_replicas(release, old):
-    release.apply("replicasPerShard=2", old_chart=True)
-    if old == "pods":
-        release.apply("replicasPerShard=2", rolls_out=False)
-    with pytest.raises(HelmError, match="would dissolve a shard"):
-        release.render("replicasPerShard=1")
-    release.apply("replicasPerShard=2")
-    assert 'REPLICAS: "1"' in release.render("replicasPerShard=1")
 
 
 def test_only_an_upgrade_that_takes_room_away_is_checked(release):

@@ -1,4 +1,4 @@
-"""The dump's locks exclude each other within a process, and those that routers of 0.11 take."""
+"""The dump's locks exclude each other within a process, and those that routers of 0.12 take."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from router.dump.locks import LOCK_FILE, DumpLocks, Lock
 
-# Takes every free lock as 0.11 does, prints their numbers, and keeps them until its input ends.
+# Takes every free lock as 0.12 does, prints their numbers, and keeps them until its input ends.
 OLD_ROUTER = """
 import contextlib, fcntl, struct, sys
 with open(sys.argv[1], "r+b") as file:

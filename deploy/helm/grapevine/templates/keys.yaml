@@ -48,7 +48,7 @@ template:
     containers:
       - name: keys
         {{- include "grapevine.containerSettings" $root | nindent 8 }}
-        {{- /* The chart brings the program along, so that a way back to the image of 0.10 keeps the keys too. */}}
+        {{- /* The chart brings the program along, so that a way back to the last release's image keeps the keys too. */}}
         command: [python, -c, "import grapevine, os; exec(os.environ['PROGRAM'])"]
         env:
           - name: PROGRAM
