@@ -4,8 +4,7 @@
 
 GET and SET come in pipelines of 32.
 
-Each PYTHON is the interpreter of another installation of Grapevine to compare with. One of 0.8 or older has
-only the node's counts.
+Each PYTHON is the interpreter of another installation of Grapevine to compare with.
 """
 
 import argparse
@@ -82,9 +81,6 @@ assert abs(keys() - held) < {ROUNDS * PIPELINE // 20}, "a SET does not evict one
 """
 # This pool has no Python to fall back on, so a request that leaves the compiled path fails.
 IN_PROXY: Final = f"""
-import importlib.util
-if importlib.util.find_spec("node.engine.proxy.pipeline") is None:
-    os._exit(0)
 from node.commands import all_commands
 from node.engine.compiled_commands import install_compiled
 from node.engine.proxy.backends import Backend, Pool
@@ -137,7 +133,7 @@ def count(python: str) -> list[float]:
         LoadFailed, ServerFailed: valgrind or a C compiler is missing, or the requests failed.
     """
     shifted = "padding = [str(each) * (each % 9) for each in range(1000)]\n" + PROGRAM
-    return list(map(min, _count_program(python, PROGRAM), _count_program(python, shifted), strict=False))
+    return list(map(min, _count_program(python, PROGRAM), _count_program(python, shifted), strict=True))
 
 
 def _count_program(python: str, program: str) -> list[float]:
@@ -198,9 +194,8 @@ def objections(path: Path, tools: str, counts: Counts) -> list[str]:
 
 
 def _shown_counts(python: str) -> Counts:
-    counts = dict(
-        zip(NAMES, map(round, count(str(Path(python).absolute()))), strict=python == sys.executable)
-    )
+    found = count(str(Path(python).absolute()))
+    counts = dict(zip(NAMES, map(round, found), strict=True))
     print(*counts.values(), python, sep=" | ", flush=True)
     return counts
 

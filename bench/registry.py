@@ -71,7 +71,7 @@ BENCHMARKS: Final = {
     "memcached": _section("the memcached port beside memcached", 60, sections.memcached_port),
     "eviction": _section("hit ratios of full clusters on traces", 160, sections.hit_ratios, "bench.eviction"),
     "timing": _section("cost of command timing", 50, sections.timing_cost),
-    "proxies": _section("the proxy beside twemproxy, after the 110 s of routes", 90, sections.proxy_costs),
+    "proxies": _section("the proxy beside twemproxy", 90, sections.proxy_costs),
     "routes": _section(
         "one node directly, by its primary endpoint and by the proxy", 110, sections.route_costs
     ),

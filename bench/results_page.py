@@ -99,8 +99,6 @@ def compare_part(data: Data) -> Part:
 
 
 def shapes_part(data: Data) -> Part:
-    if "costs" not in data:
-        return ["These figures have no single rounds. Measure them again with this version.", ""], {}
     return shape_tables.page_lines(data), {}
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from importlib.util import find_spec
 from pathlib import Path
 from statistics import fmean
@@ -52,14 +52,12 @@ class Workspace:
         kinds: ours, and redis-server and valkey-server if installed; a section may add others.
         quick: one short run, too noisy to quote.
         traces: for the hit ratios, as `grapevine bench eviction` takes them.
-        routes: the routes to one node, once measured. Two sections report them.
     """
 
     directory: Path
     kinds: list[Kind]
     quick: bool
     traces: Sequence[str] = ()
-    routes: list[compare.Comparison] = field(default_factory=list)
 
     def servers(self, stack: ExitStack, kinds: Sequence[Kind], name: str) -> list[Server]:
         return [stack.enter_context(running(kind, self.directory / name / kind.name)) for kind in kinds]
@@ -270,30 +268,28 @@ def timing_cost(place: Workspace) -> Figures:
 
 
 def proxy_costs(place: Workspace) -> Figures:
-    """Begins with the section `routes`, because scripts for 0.7 read that table and its `cases` here."""
-    routes = route_costs(place)
     redis = next((kind for kind in place.kinds if kind.name == "redis"), None)
     rows = []
-    say("\ncommand | connections x pipeline | CPU us of the proxy/twemproxy | ratio")
+    say("command | connections x pipeline | CPU us of the proxy/twemproxy | ratio")
     for each in proxies.measure_proxies(redis, place.directory / "proxies", quick=place.quick):
         case, ratio = each.case, each.paired(compare.CPU, "nutcracker")
         cpu_us = {name: fmean(map(compare.CPU, samples)) for name, samples in each.samples.items()}
         rows.append({**asdict(case), "cpu_us": cpu_us, "ratio": asdict(ratio) if ratio else None})
         times = "/".join(f"{us:.1f}" for us in cpu_us.values())
         say(f"{compare.title(case)} | {case.connections}x{case.pipeline} | {times} | {ratio or '-'}")
+
     twemproxy = proxies.nutcracker_kind([])
-    return {**routes, "rows": rows, "twemproxy": twemproxy.version if twemproxy else ""}
+    return {"rows": rows, "twemproxy": twemproxy.version if twemproxy else ""}
 
 
 def route_costs(place: Workspace) -> Figures:
     redis = next((kind for kind in place.kinds if kind.name == "redis"), None)
     found: list[compare.Comparison] = []
-    for each in place.routes or proxies.measure_routes(redis, place.directory / "routes", quick=place.quick):
+    for each in proxies.measure_routes(redis, place.directory / "routes", quick=place.quick):
         if not found:
             say(compare.head(list(each.samples)))
         found.append(each)
         say(compare.line(each))
-    place.routes[:] = found
     return {"cases": compare.as_json(found)}
 
 

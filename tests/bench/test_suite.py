@@ -15,7 +15,7 @@ from bench.commands import LIST
 from bench.harness import plots
 from bench.harness.load import Case, Sample
 from bench.registry import DEFAULT_SECTIONS, SECTIONS
-from bench.sections import Workspace, proxy_costs, route_costs
+from bench.sections import Workspace, proxy_costs
 from bench.suite import build_parser, main
 from tests.support.peers import SYSTEM, needs
 
@@ -39,24 +39,14 @@ def test_a_section_that_is_not_there_is_refused(capsys: pytest.CaptureFixture[st
     assert "a million keys" in build_parser().format_help()
 
 
-def test_proxies_has_the_routes_too_and_they_are_measured_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Scripts for 0.7 read the table of the routes and its `cases` from `proxies`."""
+def test_the_proxy_is_shown_beside_twemproxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     samples = [Sample(1_000, 50_000.0, 0.4, 1.0, 2.0, 12.0)]
-    routes = [compare.Comparison(Case("set", 50, 1), dict.fromkeys(results_page.ROUTES, samples))]
     beside = [compare.Comparison(Case("get", 1, 1), {"grapevine": samples})]
-    runs = [routes]
-    monkeypatch.setattr("bench.proxies.measure_routes", lambda *_, quick: runs.pop())
     monkeypatch.setattr("bench.proxies.measure_proxies", lambda *_, quick: beside)
-    place = Workspace(tmp_path, [], quick=True)
-    figures, printed = proxy_costs(place), capsys.readouterr().out
-    assert printed.startswith(f"{compare.head([*results_page.ROUTES])}\n{compare.line(routes[0])}\n")
-    assert figures["cases"] == route_costs(place)["cases"] == compare.as_json(routes)
+    figures = proxy_costs(Workspace(tmp_path, [], quick=True))
     assert any("GET" in line for line in results_page.proxies_part(figures)[0])
 
 
-@pytest.mark.slow
 @pytest.mark.oracle
 @needs(SYSTEM, "redis-benchmark", "cc")
 @pytest.mark.long
