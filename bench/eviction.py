@@ -176,7 +176,8 @@ def compare_events(directory: Path, case: Case) -> Rows:
     A turnover lasts until that run has missed as many keys as the cache holds.
     """
     requests, first = case.trace.requests, len(case.trace.requests) // 3
-    with our_cache(directory, 3, 1) as cache:
+    settings = [f"maxmemory-policy={DEFAULT_POLICY}"]  # for the new shard, which no CONFIG SET has reached
+    with our_cache(directory, 3, 1, settings) as cache:
         runs = {"no event": replay(cache, case)[first:]}
         misses = [at for at, hit in enumerate(runs["no event"]) if not hit]
         ends = misses[:: cache.key_count()][: TURNOVERS + 1]
