@@ -138,7 +138,9 @@ def read_context(paths: Sequence[Path], name: str = "") -> Context:
 
 def _read(path: Path) -> _File:
     try:
-        content = next(yaml.safe_load_all(path.read_bytes()), None)  # kubectl ignores further documents
+        # kubectl has a port of libyaml. The loader in Python refuses tabs that these two accept.
+        documents = yaml.load_all(path.read_bytes(), yaml.CSafeLoader)
+        content = next(documents, None)  # kubectl ignores further ones
         return msgspec.convert({} if content is None else without_nulls(content), _File)
     except yaml.YAMLError:  # its text may quote a secret
         raise ValueError(f"{path} is not YAML") from None

@@ -158,6 +158,20 @@ def test_base64_may_be_wrapped_and_a_document_marker_may_end_the_file(write, aut
     assert seen() == ["authorization: Bearer meant", "server: meant"]
 
 
+@pytest.mark.parametrize(
+    "saved",
+    [
+        lambda content: json.dumps(content, indent="\t"),
+        lambda content: "".join(f"{key}:\t{json.dumps(value)}\t\n" for key, value in content.items()),
+    ],
+    ids=["json", "yaml"],
+)
+def test_tabs_are_blanks(write, saved):
+    path = write()
+    path.write_text(saved(json.loads(path.read_text())))
+    assert seen() == ["authorization: Bearer meant", "server: meant"]
+
+
 def test_an_empty_variable_means_the_default_file(write, tmp_path, monkeypatch):
     write().parent.rename(tmp_path / ".kube")
     monkeypatch.setenv("KUBECONFIG", "")
