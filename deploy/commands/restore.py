@@ -32,6 +32,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     add_access(parser)
     add_skip_types(parser)
+
     sources = parser.add_mutually_exclusive_group(required=True)
     sources.add_argument(
         "places", type=location, nargs="*", default=[], metavar="FILE", help="the same as --from"
@@ -44,6 +45,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--until", type=_moment, metavar="TIME",
         help="restore a log (appendonlydir) only up to this time, such as '2026-03-01 12:00:00'",
     )  # fmt: skip
+
     parser.add_argument(
         "--verify", action="store_true", help="only check that the backup is complete and undamaged"
     )
@@ -56,6 +58,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--missing-only", action="store_true",
         help="bring back only the keys that the cluster lacks, while it goes on serving",
     )  # fmt: skip
+
     parser.add_argument(
         "--match", metavar="PATTERN",
         help="with --missing-only: a pattern as for SCAN, such as 'user:*'; \\xff stands for a byte",
@@ -64,9 +67,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--db", type=database, action="append", metavar="N", dest="databases",
         help="restore only this database, and leave the others as they are; may be repeated",
     )  # fmt: skip
+
     parser.add_argument("--with-users", action="store_true", help="also apply the backup's ACL users")
     parser.add_argument("--with-settings", action="store_true", help="also apply the backup's settings")
     parser.add_argument("--without-keys", action="store_true", help="apply only the users or settings")
+
     add_key_file(
         parser, "key file for an encrypted backup (default: the nodes' key file, if it is on this machine)"
     )

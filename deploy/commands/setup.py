@@ -21,12 +21,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         " later run keeps the secrets and the options. See docs/operate/containers.md. For machines, use"
         " grapevine apply."
     )
+
     parser.add_argument("hosts", nargs="*", help=argparse.SUPPRESS)
     parser.add_argument("--compose", action="store_true", help="write the Compose file; this is the default")
     parser.add_argument(
         "--dir", type=Path, default=Path("cluster"), metavar="DIR", dest="directory",
         help="directory for the files; keep it, and keep it secret (default: %(default)s)",
     )  # fmt: skip
+
     parser.add_argument(
         "--drop-in", action="store_true",
         help="replace one Redis: any client works at the router's port, with Redis's defaults for snapshots"
@@ -36,15 +38,17 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
         help="set a parameter for all processes; it is kept in DIR/shared.conf",
     )  # fmt: skip
+
     parser.add_argument("--nodes", type=int, metavar="N", help="number of nodes (default: 6)")
     parser.add_argument("--port", type=port, metavar="P", help="port of the first node (default: 7000)")
     parser.add_argument("--router-port", type=port, metavar="P", help="port of the router (default: 6379)")
+    parser.add_argument("--subnet", metavar="CIDR", help="the containers' network (default: 172.30.77.0/24)")
+
     parser.add_argument(
         "--tls-name", action="append", metavar="NAME", dest="tls_names",
         help="a further DNS name or IP address for the certificate",
     )  # fmt: skip
     parser.add_argument("--renew", action="store_true", help="renew the generated certificate and its CA")
-    parser.add_argument("--subnet", metavar="CIDR", help="the containers' network (default: 172.30.77.0/24)")
 
 
 def run(options: argparse.Namespace, screen: Screen) -> int:

@@ -149,6 +149,7 @@ def list_metrics(request: Request) -> Values:
 def put_alarm(request: Request) -> None:
     name = request.text("AlarmName")
     wanted: Values = {key: request.arguments[key] for key in _KEPT if key in request.arguments}
+
     missing = {"MetricName", "Namespace", "Period", "Threshold", "ComparisonOperator"} - wanted.keys()
     if missing:
         raise Fault("MissingRequiredParameterException", f"an alarm needs {', '.join(sorted(missing))}")
@@ -156,21 +157,25 @@ def put_alarm(request: Request) -> None:
         raise Fault("MissingRequiredParameterException", "an alarm needs a Statistic or an ExtendedStatistic")
     if "Statistic" in wanted and "ExtendedStatistic" in wanted:
         raise bad_combination("specify either Statistic or ExtendedStatistic")
+
     if wanted.get("TreatMissingData", "missing") not in _TREATMENTS:
         raise bad_value(f"TreatMissingData is one of {', '.join(_TREATMENTS)}")
     if wanted["ComparisonOperator"] not in COMPARISONS:
         raise bad_value(f"ComparisonOperator {wanted['ComparisonOperator']} needs anomaly detection")
     _check_period(wanted["Period"])
+
     wanted.setdefault("EvaluationPeriods", 1)
     wanted.setdefault("ActionsEnabled", True)
     if wanted.get("DatapointsToAlarm", 1) > wanted["EvaluationPeriods"]:
         raise bad_combination("DatapointsToAlarm is more than EvaluationPeriods")
     _by_period([], 0, PERIOD_S, wanted.get("ExtendedStatistic") or wanted["Statistic"])
+
     before = request.state.alarms.get(name)
     alarm = MetricAlarm(name, wanted, request.now_s, changed_s=request.now_s)
     if before is not None:
         alarm.state, alarm.reason, alarm.changed_s = before.state, before.reason, before.changed_s
     request.state.alarms[name] = alarm
+
     if request.list("Tags") and before is None:  # an update ignores them
         request.tag("alarm", name)
     _note(request, name, "ConfigurationUpdate", f'Alarm "{name}" {"updated" if before else "created"}')

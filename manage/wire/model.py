@@ -70,22 +70,26 @@ class AwsService:
         how = self._pages.get(operation)
         if how is None:
             return result
+
         limit_key = how.get("limit_key", "")
         result_key = how["result_key"]
         if not isinstance(result_key, str):
             if limit_key != "MaxRecords":
                 return result
             result_key = result_key[0]  # the other lists of DescribeAlarms are always empty
+
         limit = arguments.get(limit_key, PAGE)
         least, most = (PAGE_LEAST, PAGE) if limit_key == "MaxRecords" else (1, (1 << 31) - 1)
         members = self.operation(operation).input_shape.members
         if limit_key and "min" not in members[limit_key].metadata and not least <= limit <= most:
             raise bad_value(f"{limit_key} is {limit}: choose {least} to {most}")
-        start = _read_marker(arguments.get(how["input_token"]))
+
         *path, key = result_key.split(".")
         holder = result
         for part in path:
             holder = holder[part]
+
+        start = _read_marker(arguments.get(how["input_token"]))
         items = holder[key]
         holder[key] = items[start : start + limit]
         if start + limit < len(items):

@@ -174,11 +174,13 @@ class ObjectStore:
         done_bytes = 0
         retries: _Retries | None = None
         rest = dict[str, Any]()
+
         while True:
             response = self.call("read", url, "get_object", Key=url.key, **rest)
             if rest and not response.get("ContentRange", "").startswith(f"bytes {done_bytes}-"):
                 response["Body"].close()
                 raise StoreError(f"cannot read {url}: the store cannot continue a broken download")
+
             try:
                 with _explained(f"cannot read {url} after {done_bytes} bytes"):
                     while piece := response["Body"].read(piece_bytes):
@@ -192,6 +194,7 @@ class ObjectStore:
                     raise
             finally:
                 response["Body"].close()
+
             time.sleep(pause_s)
             rest = {"Range": f"bytes={done_bytes}-", "IfMatch": response["ETag"]}
 

@@ -51,10 +51,13 @@ def set_databases_aside(engine: Engine, numbers: frozenset[int]) -> Callable[[],
 
 def _sort_out(keyspace: Keyspace, scope: FlushScope, hidden: int) -> None:
     """Moves the keys of a scope from database 0 to the hidden one."""
-    plain_place, wholes_place = 0, hidden
     if scope.spares:
         keyspace.swap(0, hidden)
-        plain_place, wholes_place = hidden, 0
+        plain_place = hidden
+        wholes_place = 0
+    else:
+        plain_place = 0
+        wholes_place = hidden
 
     for slot in set(map(home_of, scope.wholes)):
         keyspace.shift_slot(plain_place, wholes_place, slot)
