@@ -67,6 +67,12 @@ class Encryption(Protocol):
         """Decrypts the content. Raises OSError with the reason in `strerror`."""
 
 
+def await_directory(directory: Path) -> None:
+    """Blocks while another process holds the directory. `StateDirectory` reports what else is wrong."""
+    with contextlib.suppress(OSError), (directory / LOCK_FILE).open("rb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+
+
 class StateDirectory:
     """A directory that belongs to one running member, from construction until `close`.
 

@@ -32,7 +32,7 @@ from client.topology import Address
 from gossip.alarm import Alarm
 from gossip.service import Service
 from gossip.slots import SLOT_COUNT
-from gossip.state import StateError
+from gossip.state import StateError, await_directory
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
 from node.apply_config import users_of, watch_config, watch_renames
@@ -578,6 +578,10 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--dir", metavar="DIR", help="directory for the router's state file (default: the current one)"
     )
+    parser.add_argument(
+        "--standby", action="store_true",
+        help="if another process has that directory, load, and take its place when it stops",
+    )  # fmt: skip
     parser.add_argument("--bind", metavar="A", help="address to listen on (default: 127.0.0.1)")
     parser.add_argument("--config", type=Path, metavar="FILE", help="configuration file; options override it")
     parser.add_argument(
@@ -607,6 +611,8 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
     if not (config.integer("port") or config.integer("tls-port")):
         raise ConfigError(f"port 0: a router needs a port or a tls-port, 1 to {PORT_MAX}")
     set_log_format(config.text("log-format"))  # the service may log before `settled`
+    if options.standby:
+        await_directory(Path(config.text("dir")))
 
     me = announced(config, "router")
     rng = random.Random(secrets.randbits(64))

@@ -137,6 +137,22 @@ def test_as_a_process(tmp_path: Path) -> None:
     assert process.returncode == 0
 
 
+@pytest.mark.extended
+def test_a_standby_takes_the_place_of_the_process_that_stops(tmp_path: Path) -> None:
+    port = free_port()
+    command = [sys.executable, "-m", "deploy.cli", "router", "--port", str(port), "--dir", str(tmp_path)]
+    with ServerProcess("the router", [*command, "--standby"], tmp_path / "log", cwd=HERE) as first:
+        first.wait_ready(lambda: answers(port))
+
+        with ServerProcess("the standby", [*command, "--standby"], tmp_path / "log", cwd=HERE) as second:
+            second.wait_ready(lambda: f" WRITE {second.pid} " in Path("/proc/locks").read_text())
+            assert answers(port)
+
+            first.terminate()
+            assert first.wait() == 0
+            second.wait_ready(lambda: answers(port))
+
+
 def test_a_taken_port_is_one_clear_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     port = free_port()
     with socket.create_server(("127.0.0.1", port)):
