@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 import grapevine
-from deploy.apply.ssh import SCRIPTS
 from tests.support.import_graph import IMPORT
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -124,7 +123,8 @@ def test_sources_are_packed_whole_and_the_wheel_has_what_runs(tmp_path: Path) ->
         ("deploy", ".conf"),
     }
     extra |= {("deploy", ".service")}
-    wanted |= {Path("deploy/monitoring/dashboard.json"), *(Path("deploy/apply", each) for each in SCRIPTS)}
+    wanted |= {Path("deploy/monitoring/dashboard.json")}
+    wanted |= {each.relative_to(ROOT) for each in ROOT.glob("deploy/apply/*.sh")}
     extra |= {("console", suffix) for suffix in (".html", ".css", ".js", ".svg", ".txt")}
     assert carried == wanted | {path for path in rooms if (path.parts[0], path.suffix) in extra}
 

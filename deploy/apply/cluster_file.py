@@ -191,13 +191,16 @@ def _layout(keys: Mapping[str, Any], shape: Shape) -> Layout:
     if "app-port" in keys and not keys.get("app-hosts"):
         raise PlanError("app-port is for the applications' hosts: name one in app-hosts")
 
-    numbers = {"nodes": math.ceil(shape.nodes / len(machines))}
+    numbers: dict[str, Any] = {"nodes": math.ceil(shape.nodes / len(machines))}
     numbers |= {key.replace("-", "_"): keys[key] for key in _OF_LAYOUT if key in keys}
-    layout = replace(
-        Layout(machines), witnesses=_zones(keys.get("witnesses", [])),
-        app_hosts=_zones(keys.get("app-hosts", [])), tls_names=parse_tls_names(keys.get("tls-names", [])),
-        **numbers,  # type: ignore[arg-type]
-    )  # fmt: skip
+    layout = Layout(
+        machines,
+        witnesses=_zones(keys.get("witnesses", [])),
+        app_hosts=_zones(keys.get("app-hosts", [])),
+        tls_names=parse_tls_names(keys.get("tls-names", [])),
+        **numbers,
+    )
+
     if (count := layout.nodes * len(machines)) < shape.nodes:
         raise PlanError(f"{shape} need {shape.nodes} nodes, and the machines have {count}: raise nodes")
     return layout

@@ -25,6 +25,7 @@ from deploy.local.plan import PlanError
 from deploy.machines.certificates import certify_machine
 from deploy.machines.directory import (
     ENVIRONMENT_FILE,
+    GOSSIP_KEYS,
     check_secrets,
     files_of,
     keep_secrets,
@@ -38,8 +39,12 @@ from node.config.config_file import read_password_file, replace_file
 DEPLOY: Final = Path(__file__).parents[1]
 TEMPLATES: Final = {"node": DEPLOY / "grapevine@.service", "router": DEPLOY / "grapevine-router@.service"}
 DIGEST_CHARS: Final = 16
+_DESCRIPTIONS: Final = ("address", "units", "wheel")
 # A member reads `join` only while it knows no cluster, so a new machine restarts no other one.
 _WITHOUT_EFFECT: Final = re.compile(rb"(?m)^(#|join ).*\n")
+_OF_LISTENERS: Final = re.compile(
+    rb"(?m)^(?:(?:[a-z-]+-)?port|router-local-config|unixsocket(?:group)?) .*\n"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +82,39 @@ def host_folders(directory: Path) -> dict[str, HostFolder]:
             units.parent, address, {unit: rest for unit, _, rest in lines}
         )
     return folders
+
+
+def files_without_secrets(folder: Path) -> dict[str, bytes]:
+    """What a script needs to compare a host with its folder, by name. Raises OSError.
+
+    `digests` has a line for each file of etc/, as from sha256sum, and `keys` one for each gossip key.
+    The configuration files have only the lines that say where a process listens.
+    """
+    files = {each.name: each.read_bytes() for each in folder.iterdir() if each.name in _DESCRIPTIONS}
+    etc = _files_in_etc(folder)
+
+    files["digests"] = b"".join(_checksum_line(content, name) for name, content in etc.items())
+    keys = etc.get(GOSSIP_KEYS, b"").split(b"\n")
+    files["keys"] = b"".join(_checksum_line(key, "-") for key in keys if key and not key.startswith(b"#"))
+
+    for name, content in etc.items():
+        if name.endswith(".conf"):
+            files[f"etc/{name}"] = b"".join(_OF_LISTENERS.findall(content))
+    return files
+
+
+def files_to_install(folder: Path, wheel: Path | None) -> dict[str, bytes]:
+    """What provision.sh needs besides those, by name. Raises OSError."""
+    files = {f"etc/{name}": content for name, content in _files_in_etc(folder).items()}
+    return files | ({wheel.name: wheel.read_bytes()} if wheel else {})
+
+
+def _files_in_etc(folder: Path) -> dict[str, bytes]:
+    return {each.name: each.read_bytes() for each in sorted(folder.glob("etc/[!.]*"))}
+
+
+def _checksum_line(content: bytes, name: str) -> bytes:
+    return f"{hashlib.sha256(content).hexdigest()}  {name}\n".encode()
 
 
 def write_hosts(file: ClusterFile, directory: Path, password: str = "", *, renew: bool = False) -> list[str]:

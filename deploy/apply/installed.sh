@@ -2,10 +2,17 @@
 # The processes that this host has from the cluster of this directory.
 #   installed.sh                  prints `unit NAME STATE` for each. STATE is `stopped`, or the digest that it has started with
 #   installed.sh clear UNIT...    stops these for good, and deletes their data. The cluster's secrets go with the last one
+#   installed.sh is-ours          fails unless the host has one of the cluster's gossip keys
 set -eu
 
+key_digests() { grep -s . /etc/grapevine/gossip.keys | while IFS= read -r key; do printf %s "$key" | sha256sum; done; }
+if [ "${1:-}" = is-ours ]; then
+    key_digests | grep -qxFf keys
+    exit
+fi
+
 # Another cluster may have the host by now.
-grep -qsxFf etc/gossip.keys /etc/grapevine/gossip.keys || exit 0
+sh "$0" is-ours || exit 0
 
 names() { grep -ls '^# Written by grapevine' /etc/grapevine/*.conf | sed -En 's|.*/((router-)?[0-9]+)\.conf|\1|p'; }
 unit_of() { case $1 in router-*) echo "grapevine-router@${1#router-}.service" ;; *) echo "grapevine@$1.service" ;; esac }

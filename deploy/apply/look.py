@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -19,7 +19,7 @@ from deploy.advice.parameter_checks import check_parameters
 from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.facts import Cluster, Fleet, Host, Process, Source, Unit
 from deploy.apply.host_files import HostFolder, is_node, port_of
-from deploy.apply.ssh import Ssh, Unreachable
+from deploy.apply.ssh import Ssh, Unreachable, lines_after
 from deploy.following.side import Layout, Side, survey
 from deploy.following.switch_checks import is_fenced, is_held
 from deploy.machines.survey import LOST, ROUTERS_DOWN, listed_members
@@ -89,19 +89,14 @@ async def look_at_hosts(
             hosts[name] = Host(folder.address, str(error), isinstance(error, Unreachable) and error.is_off)
             return
 
-        units = [_unit(folder, *line.split()) for line in _after("unit", lines)]
-        hosts[name] = Host(folder.address, differences=_after("differs", lines), units=units)
-        notes.extend(f"{name}: {line}" for line in _after("note", lines))
+        units = [_unit(folder, *line.split()) for line in lines_after("unit", lines)]
+        hosts[name] = Host(folder.address, differences=lines_after("differs", lines), units=units)
+        notes.extend(f"{name}: {line}" for line in lines_after("note", lines))
 
     async with trio.open_nursery() as nursery:
         for name, folder in folders.items():
             nursery.start_soon(ask, name, folder)
     return {name: hosts[name] for name in folders}, sorted(notes)
-
-
-def _after(word: str, lines: Collection[str]) -> list[str]:
-    """The rest of the lines that begin with this word. A login script may print others."""
-    return list(dict.fromkeys(line.removeprefix(f"{word} ") for line in lines if line.startswith(f"{word} ")))
 
 
 def _unit(folder: HostFolder, name: str, state: str = "") -> Unit:
@@ -140,7 +135,7 @@ def _release_conflicts(file: ClusterFile, seen: Views) -> Iterator[str]:
         if numbers_of(version)[:2] < numbers_of(GRAPEVINE_VERSION)[:2]:
             yield (
                 f"the hosts would run Grapevine {version} with the files of {GRAPEVINE_VERSION}: name the"
-                " wheel of that version in the file"
+                f" wheel of {GRAPEVINE_VERSION} in the file"
             )
 
     for each in running:

@@ -150,26 +150,33 @@ class _Planner:
                     )
 
     def _source_refusals(self) -> Iterator[str]:
-        source, cluster = self._fleet.source, self._cluster
-        if source is Source.NONE:
-            if self._goal.switches:
-                yield "--switch moves the writes from a source, and the file names none"
-            elif self._follows() and (name := self._new_application_host()):
-                yield (
-                    f"the cluster follows a source, whose port the router on {name} could take: put the line"
-                    " source back, or end that with grapevine follow --promote"
-                )
-        elif cluster and cluster.follow_mode == "fenced":
+        if self._fleet.source is not Source.NONE:
+            yield from self._take_over_refusals(self._fleet.source)
+        elif self._goal.switches:
+            yield "--switch moves the writes from a source, and the file names none"
+        elif self._follows() and (name := self._new_application_host()):
+            yield (
+                f"the cluster follows a source, whose port the router on {name} could take: put the line"
+                " source back, or end that with grapevine follow --promote"
+            )
+
+    def _take_over_refusals(self, source: Source) -> Iterator[str]:
+        cluster = self._cluster
+        if cluster and cluster.follow_mode == "fenced":
             yield "the cluster has handed its writes to another one: delete the line source"
-        elif source in (Source.SILENT, Source.LOCKED) and not self._has_switched():
+            return
+
+        if source in (Source.SILENT, Source.LOCKED) and not self._has_switched():
             yield (
                 f"the source cannot be copied: {self._fleet.source_silence}. It must listen at an address"
                 " that the machines reach (docs/operate/three-machines.md). If its writes have moved, delete"
                 " the line source"
             )
-        elif source is Source.FENCED and not self._has_switched() and not self._follows():
+
+        if source is Source.FENCED and not self._has_switched() and not self._follows():
             yield "the source takes no writes, because another cluster has taken them over: name that one"
-        elif source is Source.WRITABLE and cluster and cluster.has_keys and not self._follows():
+
+        if source is Source.WRITABLE and cluster and cluster.has_keys and not self._follows():
             yield (
                 "both the source and the cluster take writes, and the cluster has keys. To keep them, delete"
                 " the line source. To discard them, run grapevine follow SOURCE --replace"
@@ -295,9 +302,7 @@ class _Planner:
 
         if self._is_source_host_deferred():
             yield from self._installs(host)
-        yield Switch()
-        if host:
-            yield StopSource(host)
+        yield Switch(host)
 
     def awaits_switch(self) -> bool:
         return self._fleet.source is not Source.NONE and not self._has_switched() and not self._goal.switches

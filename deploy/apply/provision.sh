@@ -1,7 +1,8 @@
 #!/bin/sh
 # Installs the files of this directory (host_files.py) on their host, and starts its processes. It restarts nothing, except a
 # router that begins or ceases to share its ports or to serve its host's applications, because its addresses change.
-#   provision.sh check      changes nothing. It fails if `install` would refuse, and prints `differs WHAT` for what that would change
+#   provision.sh check      changes nothing, and gets no secret. It fails if `install` would refuse,
+#                           and prints `differs WHAT` for what that would change
 #   provision.sh install
 # Lines that begin with `note` are for the user. PYTHON names the interpreter for the wheel.
 set -eu
@@ -21,7 +22,7 @@ name_of() { echo "$1" | sed 's/^grapevine-\?//; s/^@//; s/@/-/; s/\.service$//';
 [ -d /run/systemd/system ] || fail "it does not run systemd"
 python_help="(docs/start/install.md, 'Python for a service')"
 command -v "$python" >/dev/null || fail "$python is missing: install Python 3.15, or name it with the key python $python_help"
-! grep -qs '^# Written by grapevine' /etc/grapevine/*.conf || grep -qsxFf etc/gossip.keys /etc/grapevine/gossip.keys ||
+! grep -qs '^# Written by grapevine' /etc/grapevine/*.conf || sh installed.sh is-ours ||
     fail "it belongs to another cluster, or has another key in /etc/grapevine/gossip.keys than tls/gossip.keys of the cluster's directory." \
         "Restore that directory, or take the host out of its other cluster first"
 
@@ -63,10 +64,12 @@ else
 fi
 unit_text() { sed "s|^ExecStart=/opt/grapevine/|ExecStart=$home/|" "$1"; }
 
+is_installed() { (cd /etc/grapevine && sha256sum "$1") 2>/dev/null | grep -qxFf digests; }
+
 # Whether somebody else has put this certificate on the machine. Before 0.9, this script kept no copy to compare with.
 is_foreign() {
     installed=/etc/grapevine/$1
-    [ -s "$installed" ] && ! cmp -s "$installed" "etc/$1" || return 1
+    [ -s "$installed" ] && ! is_installed "$1" || return 1
     if [ -e "/etc/grapevine/.$1" ]; then
         ! cmp -s "$installed" "/etc/grapevine/.$1"
     else
@@ -141,12 +144,12 @@ has_digest() { grep -qsxF "GRAPEVINE_FILES=$2" "/etc/grapevine/$(name_of "$1").d
 
 if [ "$mode" = check ]; then
     [ -z "$wheel" ] || { [ -e "$home/installed" ] && grep -qsF "=$home/" /etc/systemd/system/grapevine@.service; } || echo "differs version $version"
-    for file in etc/*; do
-        is_kept "${file#etc/}" || cmp -s "$file" "/etc/grapevine/${file#etc/}" || case $file in
-            *.conf | */environment) echo "differs configuration" ;;
+    while read -r _ name; do
+        is_kept "$name" || is_installed "$name" || case $name in
+            *.conf | environment) echo "differs configuration" ;;
             *) echo "differs certificates and keys" ;;
         esac
-    done
+    done <digests
     while read -r unit digest; do
         has_digest "$unit" "$digest" && [ -e "/etc/systemd/system/multi-user.target.wants/$unit" ] || echo "differs configuration"
     done <units
@@ -202,7 +205,7 @@ while read -r unit digest; do
     has_digest "$unit" "$digest" || (umask 077 && echo "GRAPEVINE_FILES=$digest" >"/etc/grapevine/$(name_of "$unit").digest")
 done <units
 
-for unit in $changed; do systemctl try-restart "$unit"; done
+for unit in $changed; do sh restart_router.sh "$unit"; done
 echo "$units" | xargs systemctl enable --quiet --now || fail "the units do not start: see journalctl -u 'grapevine*'"
 
 # A process answers a TLS handshake once it has looked for its cluster. Nothing is sent, so any certificate will do.

@@ -28,7 +28,7 @@ from deploy.apply.host_files import host_folders, write_hosts, write_targets
 from deploy.apply.look import look
 from deploy.apply.planner import Plan, make_plan
 from deploy.apply.runner import Runner
-from deploy.apply.steps import Clear, Step, StopSource
+from deploy.apply.steps import Clear, Step
 from deploy.following.side import Side
 from deploy.local.access.password import password_file, read_password
 from deploy.local.access.tls_files import ca_file
@@ -70,6 +70,7 @@ class Apply:
             if not self._is_agreed(fleet, plan):
                 return 1
 
+            self._reporter.begin_changes()
             drop_options(self._file.directory)
             for note in self._write(self._file.directory):
                 if not note.startswith("warning"):
@@ -190,7 +191,7 @@ class Apply:
 
         with cluster.entered():
             for number, step in enumerate(plan.steps, start=1):
-                if stop.is_set() and not isinstance(step, StopSource):  # writers are waiting for that one
+                if stop.is_set():
                     return 130
                 reporter.quiet()
                 reporter.note(f"step {number} of {len(plan.steps)}: {step}")

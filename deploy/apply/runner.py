@@ -3,24 +3,23 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import suppress
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from pathlib import Path
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.call import Refused
 from client.errors import Failed, NotYet
 from client.inspection.node_view import NodeView, observe_all
-from client.settings import config_set, set_at_process
 from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.apply.access import member_of
 from deploy.apply.cluster_file import ClusterFile
-from deploy.apply.host_files import host_folders
+from deploy.apply.host_files import files_to_install, host_folders
 from deploy.apply.look import look_at_hosts
-from deploy.apply.ssh import Ssh
+from deploy.apply.source_host import order_files
+from deploy.apply.ssh import Ssh, lines_after
 from deploy.apply.steps import (
     Clear,
     DropFolder,
@@ -36,7 +35,9 @@ from deploy.apply.steps import (
     Switch,
 )
 from deploy.following.progress import await_copy
-from deploy.following.side import Layout, Side, survey
+from deploy.following.side import Side
+from deploy.following.switch_core import SwitchOptions
+from deploy.machines.layout import Member
 from deploy.machines.removal import remove
 from deploy.operations.following import FollowAction, FollowOptions
 from deploy.operations.restart_remote import restart_remote
@@ -91,22 +92,27 @@ class Runner:
             case Follow():
                 return await self._follow("start", FollowOptions(no_wait=True)) or await self._await_copy()
             case Switch():
-                options = FollowOptions(sample=SAMPLE_KEYS, source_stops=bool(self.file.source_host))
+                options = FollowOptions(sample=SAMPLE_KEYS)
                 return await self._await_copy() or await self._follow("finish", options)
-            case StopSource(host):
-                await self._stop_source(host)
+            case StopSource():
+                assert self.source is not None
+                await self._on_source_host(self.source, self.cluster, None)
         return 0
 
-    async def _on(self, host: str, script: str, *words: str, wheel: Path | None = None) -> list[str]:
+    async def _on(
+        self, host: str, script: str, *words: str, files: Mapping[str, bytes] | None = None
+    ) -> list[str]:
         ssh = Ssh(self.file.ssh_user, self.file.variables)
         try:
-            return await ssh.run(self.file.directory / host, script, *words, wheel=wheel)
+            return await ssh.run(self.file.directory / host, script, *words, files=files)
         except Failed as error:
             raise Failed(f"{host}: {error}") from None
 
     async def _provision(self, host: str) -> None:
         self.reporter.progress(f"provisioning {host}")
-        await self._on(host, "provision.sh", "install", wheel=self.file.wheel)
+        files = files_to_install(self.file.directory / host, self.file.wheel)
+        await self._on(host, "provision.sh", "install", files=files)
+
         is_late = host == self.file.source_host and host not in self.file.layout.voting_hosts
         if not self.has_slots and not is_late:  # forming waits for them
             return
@@ -132,10 +138,19 @@ class Runner:
 
         self.reporter.progress("waiting until the cluster is healthy")
         await wait_healthy([each.own_address for each in self.file.members if each.is_on_voting_host])
+
+        on_host = {
+            each.own_address: partial(self._restart_on_host, each)
+            for each in self.file.members
+            if each.local_port and each.index == 0
+        }
         address = await member_of(self.cluster)
         return await restart_remote(
-            address, (), self.reporter, self.stop, force=False, dry_run=False, only=only
+            address, (), self.reporter, self.stop, force=False, dry_run=False, only=only, own_ways=on_host
         )
+
+    async def _restart_on_host(self, router: Member) -> None:
+        await self._on(router.host, "restart_router.sh", router.unit)
 
     async def _remove(self, name: str, nodes: tuple[Address, ...]) -> int:
         shape = self.file.shape
@@ -161,26 +176,20 @@ class Runner:
         source = self.source
         assert source is not None
         cluster = replace(self.cluster, seeds=(await member_of(self.cluster),))
-        return await FollowAction(action, cluster, lambda _: source, None, options, self.reporter).run(
-            self.stop
-        )
+        elsewhere = self._on_source_host if self.file.source_host else None
+        command = FollowAction(action, cluster, lambda _: source, None, options, self.reporter, elsewhere)
+        return await command.run(self.stop)
 
     async def _await_copy(self) -> int:
         return 0 if await await_copy(self.cluster, self.reporter, self.stop) else 130
 
-    async def _stop_source(self, host: str) -> None:
-        source = self.source
-        assert source is not None
-        found = await survey(source, ascend=False)
-        await _hasten_stop(found)
-
-        lines = await self._on(host, "stop_source.sh", str(found.primaries[0].pid))
-        if not any(line.startswith("stopped ") for line in lines):
-            with suppress(Refused):  # it exits without a reply, and the wait below tells whether it has
-                await source.call(source.seeds[0], "SHUTDOWN", "NOSAVE")
-            self.reporter.warn(
-                f"the source has no systemd service of its own: see that nothing on {host} starts it again"
-            )
+    async def _on_source_host(self, source: Side, cluster: Side, options: SwitchOptions | None) -> None:
+        """Switches, unless `options` is None, and stops the source."""
+        host = self.file.source_host
+        options = options and replace(options, source_stops=True)
+        files = order_files(self.file.directory / host, source, cluster, options)
+        for text in lines_after("warning", await self._on(host, "source_host.sh", files=files)):
+            self.reporter.warn(text)
 
         routers = [each.own_address for each in self.file.members if each.host == host and each.local_port]
         deadline_s = trio.current_time() + HEALTHY_S
@@ -191,15 +200,6 @@ class Runner:
                 )
             await trio.sleep(POLL_S)
         self.reporter.note(f"the applications on {host} now use the cluster")
-
-
-async def _hasten_stop(source: Layout) -> None:
-    """Writers wait for the port. Redis would first save, and a drop-in wait for their held writes."""
-    with source.side.entered(), suppress(Refused):  # it may hide CONFIG, and then only takes longer
-        if not source.is_grapevine:
-            await config_set(source.side.seeds[0], [("save", "")])
-        for router in source.primaries[0].routers:
-            await set_at_process(router, [("shutdown-timeout", "0")])
 
 
 def _has_joined(view: NodeView | str) -> bool:

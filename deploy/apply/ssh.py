@@ -10,7 +10,7 @@ import io
 import re
 import shlex
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,10 +18,9 @@ from typing import Final
 import trio
 
 from client.errors import Failed
-from deploy.apply.host_files import TEMPLATES
+from deploy.apply.host_files import TEMPLATES, files_without_secrets
 from deploy.local.spawn import describe_exit
 
-SCRIPTS: Final = ("provision.sh", "installed.sh", "stop_source.sh")
 # Without BatchMode, the questions of several hosts would meet in one terminal.
 OPTIONS: Final = ("BatchMode=yes", "ConnectTimeout=10", "ServerAliveInterval=5", "ServerAliveCountMax=6")
 SSH_FAILED: Final = 255
@@ -49,36 +48,28 @@ class Ssh:
     user: str
     variables: Mapping[str, str]
 
-    async def run(self, folder: Path, script: str, *words: str, wheel: Path | None = None) -> list[str]:
+    async def run(
+        self, folder: Path, script: str, *words: str, files: Mapping[str, bytes] | None = None
+    ) -> list[str]:
         """Returns the lines of the script's output.
 
         Args:
-            folder: has the host's name and its files.
+            folder: has the host's name and its files. The script gets none of their secrets.
+            files: what it gets besides, by name.
         Raises:
             Unreachable, Failed: the text does not name the host.
         """
         login = f"{self.user}@{folder.name}" if self.user else folder.name
         variables = [f"{name}={value}" for name, value in self.variables.items() if value]
-        remote = [
-            "sh",
-            "-c",
-            _AS_ROOT,
-            "-",
-            "sh",
-            "-c",
-            _REMOTE,
-            "-",
-            "env",
-            *variables,
-            "sh",
-            script,
-            *words,
-        ]
+        as_root = ["sh", "-c", _AS_ROOT, "-"]
+        remote = [*as_root, "sh", "-c", _REMOTE, "-", "env", *variables, "sh", script, *words]
         command = ["ssh", "-T", *(f"-o{each}" for each in OPTIONS), "--", login, shlex.join(remote)]
+        packed = _packed({**files_without_secrets(folder), **(files or {})})
+
         try:
             # In a session of its own, Ctrl-C does not end it in the middle of a step.
             done = await trio.run_process(
-                command, stdin=_packed(folder, wheel), capture_stdout=True, capture_stderr=True, check=False,
+                command, stdin=packed, capture_stdout=True, capture_stderr=True, check=False,
                 start_new_session=True,
             )  # fmt: skip
         except FileNotFoundError as error:
@@ -92,10 +83,17 @@ class Ssh:
         return done.stdout.decode(errors="replace").splitlines()
 
 
-def _packed(folder: Path, wheel: Path | None) -> bytes:
-    files = [*folder.iterdir(), *(Path(__file__).with_name(each) for each in SCRIPTS), *TEMPLATES.values()]
+def lines_after(word: str, lines: Collection[str]) -> list[str]:
+    """The rest of the lines that begin with this word. A login script may print others."""
+    return list(dict.fromkeys(line.removeprefix(f"{word} ") for line in lines if line.startswith(f"{word} ")))
+
+
+def _packed(files: Mapping[str, bytes]) -> bytes:
+    programs = (*Path(__file__).parent.glob("*.sh"), *TEMPLATES.values())
     packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w", dereference=True) as archive:
-        for each in (*files, *filter(None, [wheel])):
-            archive.add(each, each.name)
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for name, content in {**{each.name: each.read_bytes() for each in programs}, **files}.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            archive.addfile(entry, io.BytesIO(content))
     return packed.getvalue()

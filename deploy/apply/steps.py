@@ -88,12 +88,19 @@ class Follow:
 
 @dataclass(frozen=True, slots=True)
 class Switch:
+    """`host`: the application's host of the source, which then stops; or ''."""
+
+    host: str
+
     def __str__(self) -> str:
-        return "move the writes from the source to the cluster"
+        line = "move the writes from the source to the cluster"
+        return f"{line}, and {StopSource(self.host)}" if self.host else line
 
 
 @dataclass(frozen=True, slots=True)
 class StopSource:
+    """After a switch that has left it running."""
+
     host: str
 
     def __str__(self) -> str:

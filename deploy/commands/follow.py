@@ -152,7 +152,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
 
 
 def _follow_options(options: argparse.Namespace) -> FollowOptions:
-    names = {each.name for each in fields(FollowOptions)} - {"needs_cluster", "source_stops"}
+    names = {each.name for each in fields(FollowOptions)} - {"needs_cluster"}
     is_named = target_of(options).is_named
     return FollowOptions(**{name: getattr(options, name) for name in names}, needs_cluster=is_named)
 

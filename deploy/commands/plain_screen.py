@@ -1,5 +1,6 @@
 """The output that needs no terminal. A launcher that writes to a log saves the megabytes of rich with it."""
 
+import re
 import shlex
 import sys
 import time
@@ -33,6 +34,7 @@ class PlainScreen:
         self.with_target: Callable[[str], str] = str  # completes the commands that a message suggests
         self.farewell = ""  # the line after the table of a cluster that has become ready
         self.directory = DIRECTORY  # that cluster's
+        self._has_changed = False
         self._plain_at = -PLAIN_PROGRESS_S
         self._plain_text = ""
 
@@ -61,7 +63,16 @@ class PlainScreen:
         self.note(self.farewell)
 
     def failed(self, text: str) -> None:
-        _say(f"grapevine: {self.with_target(text)}", sys.stderr)
+        _say(f"grapevine: {self._failure(text)}", sys.stderr)
+
+    def begin_changes(self) -> None:
+        """For a command of several operations: from now on, one that refuses speaks only for itself."""
+        self._has_changed = True
+
+    def _failure(self, text: str) -> str:
+        if self._has_changed:
+            text = re.sub(r"([Nn]othing) (was changed)", r"\1 more \2", text)
+        return self.with_target(text)
 
     def warn(self, text: str) -> None:
         """Prints a warning on standard error, so that it cannot get into a script's input."""

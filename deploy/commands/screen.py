@@ -98,7 +98,7 @@ class Screen(PlainScreen):
 
     def failed(self, text: str) -> None:
         self.quiet()
-        self._errors.say(f"[red]grapevine:[/red] {escape(self.with_target(text))}")
+        self._errors.say(f"[red]grapevine:[/red] {escape(self._failure(text))}")
 
     def warn(self, text: str) -> None:
         """Prints a warning on standard error, so that it cannot get into a script's input."""

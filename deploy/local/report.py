@@ -58,6 +58,9 @@ class InteractiveReporter(Reporter, Protocol):
     def accepts(self, findings: Sequence[Finding]) -> bool:
         """Warns of the findings, and calls `goes_on` if there are any."""
 
+    def begin_changes(self) -> None:
+        """From now on, an operation that refuses speaks only for itself."""
+
     def quiet(self) -> None:
         """Ends the progress line."""
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
@@ -64,7 +64,6 @@ class FollowOptions:
     Attributes:
         watch, timeout: in seconds.
         needs_cluster: the user has named the cluster, so a check of the source alone counts as a failure.
-        source_stops: see SwitchOptions.
     """
 
     accept: Sequence[str] = ()
@@ -81,7 +80,6 @@ class FollowOptions:
     writers_stopped: bool = False
     dry_run: bool = False
     needs_cluster: bool = False
-    source_stops: bool = False
 
 
 class FollowAction:
@@ -91,6 +89,7 @@ class FollowAction:
         action: `show`, `start`, or one of ACTIONS.
         other: returns the other side. It gets the source's addresses, if the cluster knows them.
         bridge: the replication group through which `back` goes.
+        switch_elsewhere: gets the arguments of `switch` after the checks, and does all the rest.
     """
 
     def __init__(
@@ -101,6 +100,7 @@ class FollowAction:
         bridge: Side | None,
         options: FollowOptions,
         reporter: InteractiveReporter,
+        switch_elsewhere: Callable[[Side, Side, SwitchOptions], Awaitable[None]] | None = None,
     ) -> None:
         self._other = other
         self._action = action
@@ -108,6 +108,7 @@ class FollowAction:
         self._bridge = bridge
         self._options = options
         self._reporter = reporter
+        self._switch_elsewhere = switch_elsewhere
         self._warned: set[str] = set()
 
     async def run(self, stop: trio.Event) -> int:
@@ -241,7 +242,6 @@ class FollowAction:
             writers_stopped=options.writers_stopped,
             accept=options.accept,
             dry_run=options.dry_run,
-            source_stops=options.source_stops,
         )
 
     async def _agrees(self, old: Layout, new: Layout, stop: trio.Event, accepted: Sequence[str] = ()) -> bool:
@@ -257,6 +257,10 @@ class FollowAction:
         """`copy`: has the options with which `new` began to follow."""
         if not await self._agrees(old, new, stop, copy.accepted):
             return 1
+        if self._switch_elsewhere:
+            await self._switch_elsewhere(old.side, new.side, self._switch_options())
+            return 0
+
         done = await switch(old.side, new.side, self._switch_options())
         if not self._stops_at_dry_run():
             await self._conclude(done, copy.skip_types)
@@ -322,11 +326,6 @@ class FollowAction:
     async def _conclude(self, done: Switched, skip_types: Sequence[str] = ()) -> None:
         """Reports a switch, and opens the way back."""
         old, new, note = done.old, done.new, self._reporter.note
-        if self._options.source_stops:  # the writers still wait, and keep their address
-            for text in done.warnings:
-                note(f"warning: {text}")
-            return
-
         note(
             f"{(await entrances(new)).announcement(is_for_plain=not old.has_slots)}. Writers were paused for"
             f" {done.pause_ms:.0f} ms, and {done.compared} keys were compared"

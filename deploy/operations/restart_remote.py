@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 import subprocess
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 import trio
@@ -55,6 +55,7 @@ async def restart_remote(
     force: bool,
     dry_run: bool,
     only: Collection[Address] | None = None,
+    own_ways: Mapping[Address, Callable[[], Awaitable[None]]] | None = None,
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
@@ -63,6 +64,7 @@ async def restart_remote(
         words: a command that restarts the process at {host} and {port}; empty for SHUTDOWN.
         force: also restart a node whose data would be lost.
         only: the members to restart, if not all.
+        own_ways: for some members, what restarts them instead.
     """
     first, seen = await discover(address)
     if isinstance(first, str):
@@ -99,7 +101,12 @@ async def restart_remote(
 
         before = await own_parameters(view)
         reporter.progress(f"restarting {view.address}")
-        await (_run(words, view) if words else _shut_down(view.address))
+        if own_ways and at in own_ways:
+            await own_ways[at]()
+        elif words:
+            await _run(words, view)
+        else:
+            await _shut_down(view.address)
         new = await _wait_for_restart(view)
         if at not in of_apps:
             await wait_healthy(servers)

@@ -132,7 +132,7 @@ class World:
             case steps.Scale():
                 yield from self._reshape(set(), wish)
             case _:
-                self._take_over(step, wish)
+                yield from self._take_over(step, wish)
         yield
 
     def _provision(self, host, wish):
@@ -205,6 +205,9 @@ class World:
                 assert not wish.source_host or self.on(wish.source_host), "the applications have no router"
                 self.follow_mode = "none"
                 self.source = Source.FENCED
+                if step.host:
+                    yield
+                    self.source = Source.SILENT
             case steps.StopSource():
                 assert (self.follow_mode, self.source) == ("none", Source.FENCED)
                 self.source = Source.SILENT

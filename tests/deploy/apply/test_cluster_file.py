@@ -11,7 +11,7 @@ from cryptography import x509
 
 from deploy.apply.cluster_file import read_cluster_file
 from deploy.apply.conversion import drop_options, file_text
-from deploy.apply.host_files import host_folders, write_hosts, write_targets
+from deploy.apply.host_files import files_without_secrets, host_folders, write_hosts, write_targets
 from deploy.cli import main
 from deploy.local.plan import PlanError
 from deploy.machines.setup_directory import read_layout
@@ -240,6 +240,21 @@ def test_only_the_named_host_gets_a_redis_conf():
     write(**keys | {"app_config": None})
     assert list(PLACE.rglob("app*")) == []
     assert config_of(4, "router-6379").integer("router-local-port") == 6379
+
+
+@pytest.mark.parametrize("host", ["10.0.0.1", "10.0.0.4"])
+def test_a_look_brings_no_secret_to_a_host(host):
+    PLACE.mkdir()
+    (PLACE / "environment").write_text("AWS_SECRET_ACCESS_KEY=hidden\n")
+    write(**write_redis_conf("tls-key-file-pass hidden"), parameters={"user": ["shop on >hidden"]})
+    secret_files = ("password", "member-password", "tls/gossip.keys")
+    secrets = ["hidden", "PRIVATE KEY", *((PLACE / each).read_text().split()[-1] for each in secret_files)]
+
+    files = files_without_secrets(PLACE / host)
+    sent = b"".join(files.values()).decode()
+    assert [each for each in secrets if each in sent] == []
+    assert b"tls-port 6379\n" in files["etc/router-6379.conf"]
+    assert files["digests"].count(b"\n") == len(list((PLACE / host).glob("etc/[!.]*")))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 from client.topology import Address
 from deploy.apply.facts import Host, Source
 from deploy.apply.planner import make_plan
-from deploy.apply.steps import Restart, Scale, StopSource
+from deploy.apply.steps import Restart, Scale, StopSource, Switch
 from deploy.machines.layout import Layout
 from gossip.shape import Shape
 from tests.deploy.apply.fleet import Wish, World, files_of
@@ -118,7 +118,7 @@ def test_any_series_of_files_and_interruptions_ends_in_the_last_file(seeds):
                     assert_matches(world, wish)
             world.off = set()
             world.recover()
-    assert len(seen) == 13, seen
+    assert len(seen.keys() - {"StopSource"}) == 12, seen  # that one needs a fault inside the switch
     assert seen["refused"] < 3 * len(seeds)
 
 
@@ -142,7 +142,18 @@ def test_the_host_of_the_source_gets_its_router_only_for_the_switch():
     )
 
     names = [type(each).__name__ for each in run(world, wish, switches=True).steps]
-    assert names == ["Provision", "Switch", "StopSource"]
+    assert names == ["Provision", "Switch"]
+
+
+def test_a_switch_that_ends_half_way_is_finished_by_the_next_run():
+    wish = wish_for(HOSTS[:3], apps=HOSTS[3:4], has_source=True, source_host=HOSTS[3])
+    last_steps = set()
+    for effects_max in range(6):
+        world = made(wish, source=Source.WRITABLE)
+        run(world, wish, switches=True, effects_max=effects_max)
+        last_steps.update(run(world, wish, switches=True).steps[-1:])
+        assert (world.follow_mode, world.source) == ("none", Source.SILENT)
+    assert last_steps == {Switch(HOSTS[3]), StopSource(HOSTS[3])}
 
 
 def test_an_applications_host_that_is_off_is_skipped():
