@@ -160,6 +160,7 @@ console: ## test the console in Debian's Chromium (chromium, chromium-driver), a
 # It needs root, systemd, iproute2, util-linux and redis-cli. The Compose file's test needs docker-compose, but no Docker engine.
 machines: ## run the recipes of docs/operate word for word, in namespaces; INIT=stand-in needs no cgroups
 	$(PREPARE) test wheel
+	@sh tests/build_released.sh >/dev/null
 	@$(BIN)/python -m pytest -s -m machines -o faulthandler_timeout=3600 $(or $(ARGS),tests/machines)
 
 # GRAPEVINE_KUBECONFIG=FILE names the cluster, GRAPEVINE_IMAGE=NAME:TAG the image as it finds it. Without them three nodes are

@@ -46,5 +46,5 @@ pivot_root . run/old
 umount -l /run/old
 env -i /usr/sbin/sshd -f /run/ssh/sshd_config
 [ $# = 1 ] || exec env -i /usr/bin/init
-exec env -i container=test SYSTEMD_UNIT_PATH=/etc/systemd/system:/test-units \
+exec env -i container=test SYSTEMD_UNIT_PATH=/etc/systemd/system:/run/systemd/system:/test-units \
     /usr/lib/systemd/systemd --system --unit=multi-user.target --log-target=journal

@@ -12,9 +12,7 @@ from chaos.hosts import HUB, ip, name
 from deploy.packaging.wheel import build_wheel
 from tests.cluster.local import kill_leftovers
 from tests.cluster.namespaces import machines
-from tests.machines.machine import ROOT, Machine, Workstation, save_journal, ssh_program
-
-NOT_PACKED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
+from tests.machines.machine import NOT_PACKED, ROOT, Machine, Workstation, save_journal, ssh_program
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -17,9 +17,14 @@ UNITS, RUN = Path("/etc/systemd/system"), Path("/run/systemd")
 ENABLED = UNITS / "multi-user.target.wants"
 
 
+def text_of(unit):
+    own = RUN / "system" / unit
+    return (own if own.exists() else UNITS / f"{unit.partition('@')[0]}@.service").read_text()
+
+
 def settings_of(unit):
-    template, instance = unit.removesuffix(".service").split("@")
-    text = (UNITS / f"{template}@.service").read_text()
+    instance = unit.removesuffix(".service").partition("@")[2]
+    text = text_of(unit)
     for specifier, value in (("%i", instance), ("%E", "/etc"), ("%S", "/var/lib")):
         text = text.replace(specifier, value)
     return dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
@@ -31,7 +36,6 @@ def variables_in(file):
 
 def start(unit):
     settings, environment = settings_of(unit), {"PATH": "/usr/bin"}
-    assert settings["Restart"] == "always"
     if file := settings.get("EnvironmentFile"):
         environment |= variables_in(Path(file.lstrip("-")))
     environment |= variables_in(Path(f"/etc/{settings['StateDirectory']}.digest"))  # as provision.sh adds it
@@ -40,7 +44,8 @@ def start(unit):
         child = subprocess.Popen(
             settings["ExecStart"].split(), env=environment, stdout=log, stderr=log, start_new_session=True
         )
-    (RUN / f"{unit}.pid").write_text(str(child.pid))
+    (RUN / f"{unit}.new").write_text(str(child.pid))
+    (RUN / f"{unit}.new").replace(RUN / f"{unit}.pid")
     return child
 
 
@@ -51,6 +56,7 @@ def supervise():
     while True:
         for unit in (each.name for each in ENABLED.glob("*")):
             if unit not in running or running[unit].poll() is not None:
+                assert settings_of(unit)["Restart"] == "always"
                 running[unit] = start(unit)
         time.sleep(0.5)
 
@@ -63,28 +69,40 @@ def stop(pid):
             time.sleep(0.05)
 
 
+def pid_of(unit):
+    file = RUN / f"{unit}.pid"
+    return int(file.read_text()) if file.exists() else 0
+
+
 def systemctl(verb, *words):
     for unit in (f"{each.removesuffix('.service')}.service" for each in words if "@" in each):
-        if verb == "enable":
-            ENABLED.mkdir(exist_ok=True)
-            (ENABLED / unit).touch()
-            continue
-        if verb == "show" and not (RUN / f"{unit}.pid").exists():
-            print(0)
-            continue
-        pid = int((RUN / f"{unit}.pid").read_text())
-        if verb == "show":
-            print(pid)
-        elif verb == "reload":
-            assert settings_of(unit)["ExecReload"] == "kill -HUP $MAINPID"
-            os.kill(pid, signal.SIGHUP)
-        elif verb == "try-restart":  # `supervise` starts it again
-            stop(pid)
-        elif verb == "disable" and "--now" in words:
-            (ENABLED / unit).unlink()
-            stop(pid)
-        else:
-            raise SystemExit(f"the stand-in lacks systemctl {verb}")
+        pid = pid_of(unit)
+        match verb:
+            case "cat":
+                print(text_of(unit))
+            case "show":
+                print(pid if "MainPID" in words else "")
+
+            case "enable":
+                ENABLED.mkdir(exist_ok=True)
+                (ENABLED / unit).touch()
+            case "start":
+                start(unit)
+            case "reload" if pid:
+                assert settings_of(unit)["ExecReload"] == "kill -HUP $MAINPID"
+                os.kill(pid, signal.SIGHUP)
+            case "restart" if pid:
+                stop(pid)
+                while pid_of(unit) == pid:  # `supervise` starts it again
+                    time.sleep(0.05)
+
+            case "stop" if pid:
+                stop(pid)
+            case "disable" if pid and "--now" in words:
+                (ENABLED / unit).unlink()
+                stop(pid)
+            case _:
+                raise SystemExit(f"the stand-in cannot do systemctl {verb} {unit}")
 
 
 if __name__ == "__main__":

@@ -23,6 +23,7 @@ from tests.support.waiting import wait_until
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
+NOT_PACKED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
 PYTHON_FOLDER = "/usr/local/python/bin"  # on a machine; see boot.sh
 REDIS_UNIT = Path("/lib/systemd/system/redis-server.service")
 # The unit lets Redis load libraries only from /usr/lib, and a newer GCC brings its own libatomic.
@@ -80,6 +81,14 @@ class Machine:
     def root(self):
         """Its files as seen from outside, until it loses power."""
         return Path("/proc", (self._place / f"{self.address}.pid").read_text(), "root")
+
+    def runs(self, words):
+        """Whether a process has these words in its command line."""
+        for file in self.root.glob("proc/[0-9]*/cmdline"):
+            with suppress(OSError):  # it has ended
+                if words in file.read_text().replace("\0", " "):
+                    return True
+        return False
 
     def boot(self):
         if not self._disk.exists():
@@ -241,6 +250,17 @@ class Workstation:
             if process.returncode != -signal.SIGKILL:
                 assert process.returncode == 0, text
                 return len(killed)
+
+    def kill_when(self, command, is_due):
+        """Kills the command and its `ssh`, as the loss of the workstation would."""
+        with self._start(command, stdout=-1, stderr=subprocess.STDOUT) as process:
+            wait_until(lambda: process.poll() is not None or is_due(), within_s=300)
+            lists = [each.read_text() for each in Path(f"/proc/{process.pid}").glob("task/*/children")]
+            process.kill()
+            for child in " ".join(lists).split():
+                os.kill(int(child), signal.SIGKILL)
+            print(f"\n$ {command}\n{process.stdout.read()}[killed]", flush=True)
+        assert process.returncode == -signal.SIGKILL
 
     def _client(self, action, keys, routers):
         words = [sys.executable, HERE / "writer.py", action, keys, self.ca_file, *(routers or ["127.0.0.1"])]

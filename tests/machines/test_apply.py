@@ -1,6 +1,7 @@
 """`grapevine apply` over a real sshd, on machines with systemd, while Celery and a plain client work."""
 
 import json
+import shlex
 import shutil
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -10,7 +11,9 @@ from random import Random
 import pytest
 
 from chaos.hosts import HUB
-from tests.machines.machine import COPY_REDIS_UNIT, REDIS_UNIT, ROOT, STAND_IN
+from deploy.packaging.wheel import build_wheel
+from tests.cluster.two_versions import NEW, OLD, needs_release
+from tests.machines.machine import COPY_REDIS_UNIT, NOT_PACKED, PYTHON_FOLDER, REDIS_UNIT, ROOT, STAND_IN
 from tests.machines.recipes import blocks, cluster_file
 from tests.support.waiting import wait_until
 
@@ -59,6 +62,21 @@ def start_redis(station, more=""):
         "systemctl enable --now redis-server\n"
         """redis-cli -n 3 eval "for i = 1, 30000 do redis.call('set', i, i) end" 0""",
     )
+
+
+def add_admin(station, hosts):
+    """Returns the name of a new user who may use sudo. pip keeps the variables that lead it to /wheels."""
+    if not shutil.which("sudo"):
+        pytest.skip("the machines need sudo")
+    rules = 'admin ALL=NOPASSWD: ALL\nDefaults env_keep += "PIP_NO_INDEX PIP_FIND_LINKS"\n'
+    for each in hosts.values():
+        station.run(f"ssh {each.address} \"useradd --create-home --password '*' admin\"", quiet=True)
+        (each.root / "etc/sudoers.d/admin").write_text(rules)
+    return "admin"
+
+
+def standby_units(machine):
+    return list(machine.root.glob("run/systemd/system/grapevine*"))
 
 
 def members(station):
@@ -114,18 +132,25 @@ def test_from_one_redis_to_a_larger_cluster(site):
 
 @needs_units
 def test_it_is_killed_at_each_step(site):
-    station, _ = site
+    """It logs in as a user with sudo."""
+    station, hosts = site
     some_s = partial(Random(1).uniform, 0, 1.5)
     start_redis(station, "bind 127.0.0.1 10.0.0.4")
     (station.home / "password").write_text(PASSWORD)
     station.describe(cluster_file("several-machines", "A router beside each application"))
     station.describe(source="redis://10.0.0.4:6379", router_port=6380)
+    station.describe(ssh_user=add_admin(station, hosts), python=f"{PYTHON_FOLDER}/python3.15")
 
     with applications(station) as check:
         assert station.apply_with_kills(APPLY, some_s) == 5
         check()
-        assert station.apply_with_kills(f"{APPLY} --switch", lambda: 0) == 3
-        check(pause_s=30)  # the writers wait for the next run
+
+        # The old host finishes the switch alone.
+        station.kill_when(f"{APPLY} --switch", partial(hosts[4].runs, "provision.sh install"))
+        station.kill_when(f"{APPLY} --switch", partial(hosts[4].runs, "deploy.apply.source_host"))
+        wait_until(lambda: not hosts[4].runs("redis-server"), within_s=60)
+        check()
+        assert "nothing to do" in station.run(f"{APPLY} --switch")
         station.describe(source=None)
 
         # A parameter, a further node on each machine, and a new machine in place of the witness.
@@ -136,6 +161,14 @@ def test_it_is_killed_at_each_step(site):
         check()
         assert len(members(station)) == 10
         assert "gossip.keys" not in station.run("ssh 10.0.0.3 ls /etc/grapevine")
+
+        # The application's host also finishes the restart of its router.
+        station.describe(app_config={"10.0.0.4": "redis.conf"})
+        (station.home / "redis.conf").write_text("port 6379\n")
+        station.kill_when(APPLY, lambda: standby_units(hosts[4]))
+        wait_until(lambda: not hosts[4].runs("restart_router.sh"), within_s=60)
+        check()
+        assert not standby_units(hosts[4])
 
         station.describe(shards=1)
         assert station.apply_with_kills(APPLY, some_s) >= 3
@@ -173,6 +206,37 @@ def test_from_a_drop_in_under_its_unit(site):
         check()
         assert on_old_host(station, "redis-cli -n 3 dbsize; pgrep --uid redis || true") == "30000\n"
         assert is_settled(station)
+
+
+@needs_units
+@needs_release
+def test_a_cluster_from_setup_of_the_last_release_is_upgraded(site, tmp_path):
+    station, _ = site
+    old_wheel = build_wheel(
+        shutil.copytree(OLD.tree, tmp_path / "old", ignore=NOT_PACKED), tmp_path / "wheel"
+    )
+    old = shlex.join(OLD.argv())
+    station.run(
+        f"mkdir -m 700 cluster && echo {PASSWORD} >cluster/password\n"
+        f"{old} setup --drop-in 10.0.0.1 10.0.0.2 --witness 10.0.0.3 --app-host 10.0.0.4 --nodes 1"
+        f" --set maxmemory=200mb --wheel {old_wheel}\n"
+        "for host in 10.0.0.{1..4}; do\n"
+        '    tar -cC cluster $host | ssh $host "tar -x && PYTHON=python3.15 sh $host/provision"\n'
+        "done\n"
+        f"REDISCLI_AUTH={PASSWORD} {old} scale --shards 1 --replicas 1 -u rediss://10.0.0.1:6379"
+        " --cacert cluster/tls/ca.crt"
+    )
+
+    with applications(station) as check:
+        assert "wrote cluster.toml" in station.run(APPLY)
+        assert "name the wheel" in station.run(APPLY, check=False)
+        station.describe(wheel="dist/*.whl")
+        upgraded = station.run(APPLY)
+        check()
+
+    assert upgraded.count(f"version {OLD.number} -> {NEW.number}") == len(members(station)) == 6
+    assert on_old_host(station, "redis-cli config get maxmemory").split() == ["maxmemory", str(200 << 20)]
+    assert is_settled(station)
 
 
 def test_what_cannot_work_is_refused_before_any_change(site):
