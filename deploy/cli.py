@@ -100,7 +100,7 @@ def _process(name: str, words: list[str]) -> int:
     if name == "router":
         from router.server import main as router_main
 
-        return router_main(words, _start_console)
+        return router_main(words, _start_console, "console.pages")
     from deploy.kubernetes.pod import main as pod_main
 
     return pod_main(words, _start_console)

@@ -21,6 +21,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -594,9 +595,13 @@ def build_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def make_router(options: argparse.Namespace, start_console: StartConsole | None = None) -> Router:
+def make_router(
+    options: argparse.Namespace, start_console: StartConsole | None = None, console_module: str = ""
+) -> Router:
     """Creates a router from the command line, and locks its directory.
 
+    Args:
+        console_module: the one that `start_console` imports.
     Raises:
         ConfigError: an option or parameter that cannot be used.
         StateError: the directory or the state file cannot be used.
@@ -612,7 +617,7 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
         raise ConfigError(f"port 0: a router needs a port or a tls-port, 1 to {PORT_MAX}")
     set_log_format(config.text("log-format"))  # the service may log before `settled`
     if options.standby:
-        await_directory(Path(config.text("dir")))
+        _stand_by(config, console_module)
 
     me = announced(config, "router")
     rng = random.Random(secrets.randbits(64))
@@ -632,14 +637,29 @@ def make_router(options: argparse.Namespace, start_console: StartConsole | None 
     return Router(config, service, start_console)
 
 
-def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
+def _stand_by(config: Config, console_module: str) -> None:
+    """Waits for the directory. Clients wait for all that follows, so the late imports come first."""
+    modules = []
+    if config.text("gossip-key-file"):
+        modules.append("cryptography.hazmat.primitives.ciphers.aead")
+    if config.integer("tls-port"):
+        modules.append("cryptography.x509")
+    if config.integer("http-port"):
+        modules += ["node.monitoring.http", "node.monitoring.metrics", console_module]
+
+    for name in filter(None, modules):
+        import_module(name)
+    await_directory(Path(config.text("dir")))
+
+
+def main(argv: Sequence[str], start_console: StartConsole | None = None, console_module: str = "") -> int:
     """Runs a router until a signal, and returns the exit status. A user's error is one line on stderr."""
     options = build_parser().parse_args(argv)
     log_to_stderr()
     keep_pages()
     preload()
     try:
-        router = make_router(options, start_console)
+        router = make_router(options, start_console, console_module)
     except (ConfigError, StartError, StateError) as error:
         return _fail(error)
     gc.freeze()  # each full collection would scan all imported modules, while the clients wait
