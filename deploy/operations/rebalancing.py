@@ -113,17 +113,22 @@ async def room_warning(
 
 
 async def see(
-    address: Address, *, needs_slots: bool = True, needs_all: bool = True
+    address: Address,
+    *,
+    seen: Mapping[Address, NodeView | str] | None = None,
+    needs_slots: bool = True,
+    needs_all: bool = True,
 ) -> dict[Address, NodeView]:
     """The views of all members of a healthy cluster.
 
     Args:
+        seen: the members' answers, if the caller has just asked for them.
         needs_slots: a primary without slots also counts as a problem.
         needs_all: a dead replica also counts as a problem. So does a former primary that was replaced.
     Raises:
         Failed: no member answers, or the cluster is unhealthy. No slots should move then.
     """
-    seen = await members_at(address)
+    seen = seen or await members_at(address)
     with trio.move_on_after(FIRST_LINK_S):
         while _has_new_replica(seen.values()):
             await trio.sleep(POLL_S)

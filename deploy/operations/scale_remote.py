@@ -14,7 +14,7 @@ from client.call import call
 from client.connection import ConnectionLost, NotConnected
 from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.app_hosts import servers_among
-from client.inspection.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer
+from client.inspection.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer, members_at
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
@@ -66,10 +66,10 @@ async def want(
         if dry_run:
             return 0
     else:
-        await _wait_for_syncs(address, reporter, stop)
+        seen = await _wait_for_syncs(address, reporter, stop)
         if stop.is_set():
             return 130
-        views = list((await see(address, needs_slots=False, needs_all=False)).values())
+        views = list((await see(address, seen=seen, needs_slots=False, needs_all=False)).values())
         there = shape_of(views, shards)
         shape = Shape(
             there.shards if shards is None else shards, there.replicas if replicas is None else replicas
@@ -126,17 +126,27 @@ async def _first_view(address: Address, reporter: Reporter) -> NodeView:
     return view
 
 
-async def _wait_for_syncs(address: Address, reporter: Reporter, stop: trio.Event) -> None:
-    """Waits while newly joined nodes take their roles. It does not wait for members that are down."""
+async def _wait_for_syncs(
+    address: Address, reporter: Reporter, stop: trio.Event
+) -> dict[Address, NodeView | str]:
+    """Waits while newly joined nodes take their roles. It does not wait for members that are down.
+
+    Returns:
+        The members' last answers. New ones might already show the next node's sync.
+    """
     deadline_s = trio.current_time() + LINK_S
-    while not stop.is_set() and trio.current_time() < deadline_s:
-        _, seen = await discover(address)
+    while True:
+        seen = await members_at(address)
         views = [view for view in seen.values() if isinstance(view, NodeView) and view.cluster]
         troubles = find_troubles(seen, SPARES_ALLOWED)
         if not troubles or len(views) < len(seen):
-            return
+            return seen
+
         if any(view.loading for view in views):
             deadline_s = trio.current_time() + LINK_S
+        if stop.is_set() or trio.current_time() >= deadline_s:
+            return seen
+
         reporter.progress(f"waiting: {troubles[0]}")
         await trio.sleep(POLL_INTERVAL_S)
 

@@ -27,6 +27,14 @@ async def test_a_new_replica_gets_the_time_for_its_first_link(monkeypatch, autoj
     assert set(await rebalancing.see(A)) == {A, B, C}
 
 
+async def test_healthy_answers_count_although_a_sync_has_begun_since(monkeypatch):
+    show(monkeypatch, "", NEVER_LINKED.replace("-1", "5"))
+    seen = await rebalancing.members_at(A)
+    assert await rebalancing.see(A, seen=seen) == seen
+    with pytest.raises(Failed, match="no link to its primary"):
+        await rebalancing.see(A)
+
+
 @pytest.mark.parametrize(
     ("info", "waited_s"),
     [
