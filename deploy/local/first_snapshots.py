@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from client.inspection.node_view import observe_all
+from client.inspection.node_view import NodeView, observe_all
 from client.save_request import save_now
 from deploy.local.last_save import ASK_MS
 from deploy.local.own_members import own_views
@@ -27,22 +27,25 @@ async def find_unsaved_primaries(plan: ClusterPlan) -> dict[Address, str]:
 
     names = {plan.address_of(each.port): each.name for each in plan.nodes()}
     views = own_views(plan, await observe_all(names, ASK_MS))
-    return {
-        view.address: names[view.address]
-        for view in views
-        if view.owned and view.number("grapevine_rdb_awaits_first_save") and not view.loading
-    }
+    return {view.address: names[view.address] for view in views if _needs_first_snapshot(view)}
+
+
+def _needs_first_snapshot(view: NodeView) -> bool:
+    is_ending = view.info.get("grapevine_shutdown") == "saving"
+    is_serving = bool(view.owned) and not view.loading and not is_ending
+    return is_serving and bool(view.number("grapevine_rdb_awaits_first_save"))
 
 
 async def take_first_snapshots(plan: ClusterPlan) -> str:
     """Returns the name of a primary that cannot save; '' if there is none."""
-    unable: list[str] = []
+    for _ in range(2):  # a failover during the snapshots brings a primary without one
+        unsaved = await find_unsaved_primaries(plan)
+        if not unsaved:
+            return ""
 
-    async def save(address: Address, name: str) -> None:
-        if await save_now(address) is False:
-            unable.append(name)
+        async with trio.open_nursery() as nursery:
+            for address in unsaved:
+                nursery.start_soon(save_now, address)
 
-    async with trio.open_nursery() as nursery:
-        for address, name in (await find_unsaved_primaries(plan)).items():
-            nursery.start_soon(save, address, name)
-    return min(unable, default="")
+    unable = await find_unsaved_primaries(plan)
+    return min(unable.values(), default="")

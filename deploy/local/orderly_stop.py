@@ -105,7 +105,12 @@ class OrderlyStop:
                 await self._end("router", cluster.children_of("router"))
 
     async def _begin_saving(self) -> None:
-        if self._may_refuse() and (name := await take_first_snapshots(self._cluster.plan)):
+        options = self._options or ()
+        if self._discards or "nosave" in options or not self._may_refuse():
+            return
+
+        name = await take_first_snapshots(self._cluster.plan)
+        if name and "force" not in options:
             self._refuse(name)
 
     async def _check_primaries(self) -> None:

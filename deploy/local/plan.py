@@ -165,7 +165,8 @@ def describe_data(settings: Sequence[str]) -> str:
         return "data     in memory, and on disk in a log (appendonly yes)"
     if last.get("save", "").strip('"') and last.get("dbfilename") != "":
         return f"data     in memory, and in periodic snapshots (save {last['save']})"
-    if "save" not in last and last.get("dbfilename") != "":
+    discards = "nosave" in last.get("shutdown-on-sigterm", "").lower()
+    if "save" not in last and last.get("dbfilename") != "" and not discards:
         return "data     in memory, and saved at a stop; --set appendonly=yes keeps it through a crash"
     if last.get("tiering-dir"):
         return "data     in memory and tiering-dir, until a node stops; --set appendonly=yes keeps it"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import signal
+import math
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -68,7 +69,7 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
         return 0
 
     if running and record.formed:
-        unable = trio.run(take_first_snapshots, plan)
+        unable = trio.run(partial(_save_first, plan, force=force))
         if unable and not force:
             reporter.failed(describe_refusal(directory, unable))
             return 1
@@ -118,6 +119,13 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
         return 1
     reporter.note(text)
     return 0
+
+
+async def _save_first(plan: ClusterPlan, *, force: bool) -> str:
+    """Returns the name of a primary that cannot save. A forced stop must also get past a disk that hangs."""
+    with trio.move_on_after(LAUNCHER_MS / 1000 if force else math.inf):
+        return await take_first_snapshots(plan)
+    return ""
 
 
 async def _outlook(plan: ClusterPlan) -> str:

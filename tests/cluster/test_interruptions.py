@@ -230,6 +230,14 @@ def test_a_stop_is_called_off_if_the_first_snapshot_fails(group, tmp_path):
     assert "in memory only" in grapevine("down", "--force", "--dir", str(tmp_path)).stdout
 
 
+@pytest.mark.long
+def test_a_stop_is_called_off_if_a_primary_refuses_the_first_snapshot(group, tmp_path):
+    alone = group("rename-command=BGSAVE ''")
+    done = grapevine("down", "--dir", str(tmp_path))
+    assert (done.returncode, "cannot save its data and keeps running" in done.stderr) == (1, True)
+    assert alone.call("GET", "k") == b"precious"
+
+
 def test_commands_refuse_or_name_the_loss_of_data_that_is_in_memory_only(group):
     alone = group("save=")
     for words in (("restart",), ("enable-cluster",), ("enable-cluster", "--yes")):

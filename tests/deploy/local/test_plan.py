@@ -144,6 +144,7 @@ def test_invalid_settings_and_zones_are_rejected(
     ("settings", "told"),
     [
         ((), "saved at a stop"),
+        (("shutdown-on-sigterm=nosave",), "in memory only"),
         (("save=",), "in memory only"),
         (("save=3600 1",), "save 3600 1"),
         (("APPENDONLY=yes", "save=3600 1"), "appendonly yes"),
