@@ -45,6 +45,19 @@ for unit in $units; do
     fi
 done
 
+# A process that cannot open one of these would end, and its predecessor would have stopped by then.
+further_ports() {
+    awk '/^(http|router-proxy|router-reader|memcached|memcached-tls|sentinel)-port / { ports[$1] = $2 }
+        END { for (name in ports) if (ports[name] > 0) print name "=" ports[name] }' "$1"
+}
+for unit in $units; do
+    for each in $(further_ports "etc/$(name_of "$unit").conf"); do
+        port=${each#*=}
+        grep -qs "port $port\$" /etc/grapevine/*.conf || can_bind "$port" ||
+            fail "another server has port $port: stop it, or choose another ${each%=*}"
+    done
+done
+
 # Each wheel gets its own environment. A running process imports modules late, and must find its own version.
 read -r wheel wheel_digest <wheel
 if [ -z "$wheel" ]; then
@@ -66,7 +79,7 @@ unit_text() { sed "s|^ExecStart=/opt/grapevine/|ExecStart=$home/|" "$1"; }
 
 is_installed() { (cd /etc/grapevine && sha256sum "$1") 2>/dev/null | grep -qxFf digests; }
 
-# Whether somebody else has put this certificate on the machine. Before 0.9, this script kept no copy to compare with.
+# Whether somebody else has put this certificate on the machine. An installation from before 0.9 has no copy to compare with.
 is_foreign() {
     installed=/etc/grapevine/$1
     [ -s "$installed" ] && ! is_installed "$1" || return 1

@@ -19,7 +19,7 @@ from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.host_files import files_to_install, host_folders
 from deploy.apply.look import look_at_hosts
 from deploy.apply.source_host import order_files
-from deploy.apply.ssh import Ssh, lines_after
+from deploy.apply.ssh import Ssh, Unreachable, lines_after
 from deploy.apply.steps import (
     Clear,
     DropFolder,
@@ -35,7 +35,7 @@ from deploy.apply.steps import (
     Switch,
 )
 from deploy.following.progress import await_copy
-from deploy.following.side import Side
+from deploy.following.side import Side, survey
 from deploy.following.switch_core import SwitchOptions
 from deploy.machines.layout import Member
 from deploy.machines.removal import remove
@@ -92,6 +92,7 @@ class Runner:
             case Follow():
                 return await self._follow("start", FollowOptions(no_wait=True)) or await self._await_copy()
             case Switch():
+                await self._check_source_host()
                 options = FollowOptions(sample=SAMPLE_KEYS)
                 return await self._await_copy() or await self._follow("finish", options)
             case StopSource():
@@ -105,6 +106,8 @@ class Runner:
         ssh = Ssh(self.file.ssh_user, self.file.variables)
         try:
             return await ssh.run(self.file.directory / host, script, *words, files=files)
+        except Unreachable as error:
+            raise Failed(f"{host}: {error}. A step that had begun goes on there: run this again") from None
         except Failed as error:
             raise Failed(f"{host}: {error}") from None
 
@@ -114,9 +117,10 @@ class Runner:
         await self._on(host, "provision.sh", "install", files=files)
 
         is_late = host == self.file.source_host and host not in self.file.layout.voting_hosts
-        if not self.has_slots and not is_late:  # forming waits for them
-            return
+        if self.has_slots or is_late:  # else forming waits for them
+            await self._await_joined(host)
 
+    async def _await_joined(self, host: str) -> None:
         addresses = [each.address for each in self.file.members if each.host == host]
         deadline_s = trio.current_time() + HEALTHY_S
         while outside := [at for at, view in (await observe_all(addresses)).items() if not _has_joined(view)]:
@@ -183,6 +187,18 @@ class Runner:
     async def _await_copy(self) -> int:
         return 0 if await await_copy(self.cluster, self.reporter, self.stop) else 130
 
+    async def _check_source_host(self) -> None:
+        """The switch stops the server there, so that must be the primary, and the router must be ready."""
+        host = self.file.source_host
+        if not host:
+            return
+
+        assert self.source is not None
+        named = await survey(self.source, ascend=False)
+        if named.primaries[0].role == "replica":
+            raise Failed(f"the source on {host} is a replica: name its primary in source")
+        await self._await_joined(host)
+
     async def _on_source_host(self, source: Side, cluster: Side, options: SwitchOptions | None) -> None:
         """Switches, unless `options` is None, and stops the source."""
         host = self.file.source_host
@@ -190,7 +206,9 @@ class Runner:
         files = order_files(self.file.directory / host, source, cluster, options)
         for text in lines_after("warning", await self._on(host, "source_host.sh", files=files)):
             self.reporter.warn(text)
+        await self._await_applications_port(host)
 
+    async def _await_applications_port(self, host: str) -> None:
         routers = [each.own_address for each in self.file.members if each.host == host and each.local_port]
         deadline_s = trio.current_time() + HEALTHY_S
         while not all(map(_serves_applications, (await observe_all(routers)).values())):

@@ -154,6 +154,8 @@ def member_config(
         lines.append(f"{LOCAL_CONFIG} {INSTALLED}/{APP_CONFIG}")
     elif member.local_port:
         lines.append(f"{LOCAL_PORT} {member.local_port}")
+    if member.local_port and "shutdown-timeout" not in shared.given:
+        lines.append("shutdown-timeout 1")  # in a restart, all applications of its host wait for the slowest
     if not member.is_on_voting_host and member.index == 0:  # further routers never vote
         lines += ["router-votes no", f"{SENTINEL_PORT} 0"]
     if member.own_port:

@@ -260,6 +260,7 @@ def test_what_cannot_work_is_refused_before_any_change(site):
     station.describe(parameters={"timeout": 300})
     station.run(APPLY)
     assert "cannot change" in refusal(router_port=6380)
+    assert "another server has port 22" in refusal(parameters={"timeout": 300, "http-port": 22})
     assert "would hide keys" in refusal(drop_in=True)
     assert "would cost the majority" in refusal(machines=THREE[:2], replicas=1)
     assert "could not find the cluster" in refusal(machines=["10.0.0.4"], witnesses=THREE[1:], replicas=0)

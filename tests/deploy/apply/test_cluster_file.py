@@ -204,6 +204,7 @@ def test_only_a_host_with_just_an_application_has_no_vote():
     assert [" ".join(map(config_of(number, "router-6379").show, names)) for number in range(1, 5)] == [
         "10.0.0.1 0 0 yes 26379", "b 0 6379 yes 26379", "10.0.0.3 0 0 yes 26379", "10.0.0.4 0 6379 no 0",
     ]  # fmt: skip
+    assert [config_of(number, "router-6379").integer("shutdown-timeout") for number in (1, 2, 4)] == [5, 1, 1]
     for host in ("10.0.0.3", "10.0.0.4"):
         assert list(host_folders(PLACE)[host].digests) == ["grapevine-router@6379.service"]
         assert not (PLACE / host / "etc/environment").exists()
