@@ -10,10 +10,15 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from client.call import call
+from client.connection import NoAnswer
+from client.errors import Obstacle, obstacle_of
 from client.inspection.node_view import NodeView, observe_all
+from client.resp import ErrorReply
 from client.save_request import save_now
 from deploy.local.last_save import ASK_MS
 from deploy.local.own_members import own_views
+from deploy.local.plan import ClusterKind, saves_only_at_stop
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -26,8 +31,24 @@ async def find_unsaved_primaries(plan: ClusterPlan) -> dict[Address, str]:
         return {}
 
     names = {plan.address_of(each.port): each.name for each in plan.nodes()}
-    views = own_views(plan, await observe_all(names, ASK_MS))
-    return {view.address: names[view.address] for view in views if _needs_first_snapshot(view)}
+    seen = await observe_all(names, ASK_MS)
+    unsaved = [view.address for view in own_views(plan, seen) if _needs_first_snapshot(view)]
+
+    # During a long script a node tells nothing about itself, so the configuration decides.
+    if plan.kind is not ClusterKind.DROP_IN and saves_only_at_stop(plan.settings):
+        unsaved += [at for at, view in seen.items() if isinstance(view, str) and await _is_busy(at, view)]
+    return {address: names[address] for address in unsaved}
+
+
+async def _is_busy(address: Address, reason: str) -> bool:
+    if obstacle_of(reason) is not Obstacle.OTHER:
+        return False
+
+    try:
+        reply = await call(address, "PING", timeout_ms=ASK_MS)
+    except NoAnswer:
+        return False
+    return isinstance(reply, ErrorReply) and reply.code == "BUSY"
 
 
 def _needs_first_snapshot(view: NodeView) -> bool:

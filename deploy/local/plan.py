@@ -158,6 +158,14 @@ def proxy_port_in(settings: Sequence[str]) -> int:
     return int(value) if value.isdecimal() else 0
 
 
+def saves_only_at_stop(settings: Sequence[str]) -> bool:
+    """Whether these settings choose no persistence, and do not rule a snapshot out."""
+    last = by_key(settings)
+    is_chosen = "save" in last or last.get("appendonly", "no").lower() == "yes"
+    is_ruled_out = last.get("dbfilename") == "" or "nosave" in last.get("shutdown-on-sigterm", "").lower()
+    return not (is_chosen or is_ruled_out)
+
+
 def describe_data(settings: Sequence[str]) -> str:
     """One line for the user on whether the data survives a restart with these settings."""
     last = by_key(settings)
@@ -165,8 +173,7 @@ def describe_data(settings: Sequence[str]) -> str:
         return "data     in memory, and on disk in a log (appendonly yes)"
     if last.get("save", "").strip('"') and last.get("dbfilename") != "":
         return f"data     in memory, and in periodic snapshots (save {last['save']})"
-    discards = "nosave" in last.get("shutdown-on-sigterm", "").lower()
-    if "save" not in last and last.get("dbfilename") != "" and not discards:
+    if saves_only_at_stop(settings):
         return "data     in memory, and saved at a stop; --set appendonly=yes keeps it through a crash"
     if last.get("tiering-dir"):
         return "data     in memory and tiering-dir, until a node stops; --set appendonly=yes keeps it"

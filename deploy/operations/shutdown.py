@@ -7,8 +7,8 @@ cluster.json identifies by pid and start time, or that hold the lock of a node d
 from __future__ import annotations
 
 import contextlib
-import signal
 import math
+import signal
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial

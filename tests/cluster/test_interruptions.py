@@ -7,6 +7,7 @@ import os
 import resource
 import shlex
 import signal
+import socket
 import subprocess
 import time
 from functools import partial
@@ -24,7 +25,7 @@ from client.errors import Failed
 from client.inspection.member_health import disk_failure
 from client.inspection.node_view import observe
 from client.ports import free_ports
-from client.resp import ErrorReply
+from client.resp import ErrorReply, encode_command
 from client.topology import Address
 from deploy.backups import backup, restore
 from deploy.backups.log_source import open_source
@@ -232,9 +233,23 @@ def test_a_stop_is_called_off_if_the_first_snapshot_fails(group, tmp_path):
 
 @pytest.mark.long
 def test_a_stop_is_called_off_if_a_primary_refuses_the_first_snapshot(group, tmp_path):
-    alone = group("rename-command=BGSAVE ''")
-    done = grapevine("down", "--dir", str(tmp_path))
-    assert (done.returncode, "cannot save its data and keeps running" in done.stderr) == (1, True)
+    def is_busy():
+        try:
+            alone.call("GET", "k")
+        except redis.ResponseError as error:
+            return str(error).startswith("BUSY")
+        return False
+
+    alone = group("busy-reply-threshold=1")
+    with socket.create_connection(("127.0.0.1", alone.nodes[0])) as looping:
+        looping.sendall(encode_command("EVAL", "while true do end", 0))
+        wait_until(is_busy)
+
+        done = grapevine("down", "--dir", str(tmp_path))
+        assert (done.returncode, "cannot save its data and keeps running" in done.stderr) == (1, True)
+
+        alone.call("SCRIPT", "KILL")
+        assert looping.recv(100).startswith(b"-")
     assert alone.call("GET", "k") == b"precious"
 
 
