@@ -47,7 +47,7 @@ done
 
 # A process that cannot open one of these would end, and its predecessor would have stopped by then.
 further_ports() {
-    awk '/^(http|router-proxy|router-reader|memcached|memcached-tls|sentinel)-port / { ports[$1] = $2 }
+    awk '/^(http|router-proxy|router-primary|router-reader|memcached|memcached-tls|sentinel)-port / { ports[$1] = $2 }
         END { for (name in ports) if (ports[name] > 0) print name "=" ports[name] }' "$1"
 }
 for unit in $units; do

@@ -92,9 +92,7 @@ class Runner:
             case Follow():
                 return await self._follow("start", FollowOptions(no_wait=True)) or await self._await_copy()
             case Switch():
-                await self._check_source_host()
-                options = FollowOptions(sample=SAMPLE_KEYS)
-                return await self._await_copy() or await self._follow("finish", options)
+                return await self._switch()
             case StopSource():
                 assert self.source is not None
                 await self._on_source_host(self.source, self.cluster, None)
@@ -187,17 +185,20 @@ class Runner:
     async def _await_copy(self) -> int:
         return 0 if await await_copy(self.cluster, self.reporter, self.stop) else 130
 
-    async def _check_source_host(self) -> None:
-        """The switch stops the server there, so that must be the primary, and the router must be ready."""
-        host = self.file.source_host
-        if not host:
-            return
-
+    async def _switch(self) -> int:
         assert self.source is not None
         named = await survey(self.source, ascend=False)
-        if named.primaries[0].role == "replica":
-            raise Failed(f"the source on {host} is a replica: name its primary in source")
-        await self._await_joined(host)
+
+        # The switch stops the server on that host, so it must be the primary, and the router must be ready.
+        if host := self.file.source_host:
+            if named.primaries[0].role == "replica" and not named.is_sealed:
+                raise Failed(f"the source on {host} is a replica: name its primary in source")
+            await self._await_joined(host)
+
+        # A source that an interrupted switch has sealed feeds no copy any more.
+        if not named.is_sealed and (status := await self._await_copy()):
+            return status
+        return await self._follow("finish", FollowOptions(sample=SAMPLE_KEYS))
 
     async def _on_source_host(self, source: Side, cluster: Side, options: SwitchOptions | None) -> None:
         """Switches, unless `options` is None, and stops the source."""

@@ -45,9 +45,9 @@ def describe_refusal(directory: Path, name: str = "") -> str:
     """What has happened, and what the owner can do. `name`: the node, if it is known."""
     return (
         f"{name or 'a primary'} cannot save its data and keeps running, so the cluster serves on (log:"
-        f" {directory / (name or 'node-*') / 'node.log'}). Free disk space, and run grapevine down --dir"
-        f" {directory}. Or copy the data to another disk with grapevine backup, and add --force to discard"
-        " what is unsaved"
+        f" {directory / (name or 'node-*') / 'node.log'}). Free disk space or let a long script end, and run"
+        f" grapevine down --dir {directory}. Or copy the data to another disk with grapevine backup, and add"
+        " --force to discard what is unsaved"
     )
 
 
