@@ -294,7 +294,7 @@ async def test_a_stuck_connection_outlasts_a_client_that_gives_up(cluster):
         sock.close()
         await until(lambda: session.leaves)
         await trio.to_thread.run_sync(lambda: b"jobs\r\n" in arrived)
-        node.sendall(b"+OK\r\n:1\r\n")
+        node.sendall(b"+OK\r\n+OK\r\n:1\r\n")  # for HELLO ROUTER SHARED, and the two writes
         assert await cluster.outcome() == 1
 
 
