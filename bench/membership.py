@@ -211,11 +211,12 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("what", choices=("run", "plot"))
     parser.add_argument("--sizes", default="10,100,1000", metavar="N,...", help="(%(default)s)")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--out", type=Path, default=Path("docs/reference/results/membership.json"))
-    parser.add_argument(
-        "--figures", type=Path, default=Path("docs/reference/results"), help="directory (%(default)s)"
-    )
+    parser.add_argument("--out", type=Path, default=Path("bench/results/membership.json"))
+    parser.add_argument("--figures", type=Path, default=Path("bench/results"), help="directory (%(default)s)")
     options = parser.parse_args(argv)
+    for directory in (options.out.parent, options.figures):
+        directory.mkdir(parents=True, exist_ok=True)
+
     if options.what == "run":
         gc.disable()  # nothing here goes in circles, and to look through millions of entries takes minutes
         run([int(size) for size in options.sizes.split(",")], options.seed, options.out)
