@@ -21,7 +21,7 @@ from bench.harness.job_queues import JOB_QUEUES
 from bench.harness.load import LoadFailed
 from bench.harness.measure import resting_cpu_ns
 from bench.harness.paired import OURS, Ratio, alternate, ratio_of
-from bench.harness.servers import OTHER_INSTALLATION, Kind, newest_kinds, running
+from bench.harness.servers import NO_SNAPSHOTS, OTHER_INSTALLATION, Kind, newest_kinds, running
 from chaos.launching import ServerFailed, grapevine, launched
 from client.ports import free_ports
 from client.resp import encode_command
@@ -144,7 +144,7 @@ def launched_behind_proxy(
     """
     node, *ports, proxy = free_ports(shards + ROUTER_PORTS + 1)
     words = ["--port", str(node), "--router-port", str(ports[-ROUTER_PORTS])]
-    words += ["--shards", str(shards), "--replicas", "0", *options]
+    words += ["--shards", str(shards), "--replicas", "0", NO_SNAPSHOTS, *options]
     words += ["--set", f"router-proxy-port={proxy}", "--set", f"requirepass={PASSWORD}"]
     with launched(directory, words, partial(grapevine, program=program)) as record:
         yield proxy, record

@@ -30,7 +30,7 @@ def main(words: Sequence[str]) -> int:
     options = parser.parse_args(words)
     ports = free_ports(7)
     cluster = [f"--port={ports[0]}", f"--router-port={ports[6]}", "--shards=3", "--router-mode=proxy"]
-    cluster += (f"--set={each}" for each in ("spread-databases=none", *options.set))
+    cluster += (f"--set={each}" for each in ("save=", "spread-databases=none", *options.set))
     with tempfile.TemporaryDirectory() as directory, launched(Path(directory), cluster):
         trio.run(_measure, Address("127.0.0.1", ports[6]), options.keys)
     return 0

@@ -32,7 +32,7 @@ from client.ports import LOCAL_HOST, free_port, free_ports
 from client.resp import encode_command
 from client.topology import Address
 from deploy.operations.database_kind import DatabaseChange
-from node.config.redis_defaults import DEFAULTS
+from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.engine.data.database_layout import Place
 
 KEYS: Final = 15_000_000
@@ -138,7 +138,7 @@ def _fill(port: int, keys: int) -> None:
 def _redis_steps(directory: Path, keys: int, dump: Path) -> Steps:
     """It also leaves a snapshot of the keys at `dump`."""
     port = free_port()
-    argv = with_settings(newest_redis(), {"save": DEFAULTS["redis"]["save"]}).argv(port, directory)
+    argv = with_settings(newest_redis(), {"save": DEFAULT_SAVE_RULES}).argv(port, directory)
 
     with ExitStack() as stack:
 

@@ -27,7 +27,7 @@ from typing import Any, Final
 
 import redis
 
-from bench.harness.servers import grapevine_kind, running
+from bench.harness.servers import NO_SNAPSHOTS, grapevine_kind, running
 from bench.harness.traces import zipf_trace
 from chaos.launching import grapevine, launched
 from client.ports import free_ports
@@ -85,7 +85,9 @@ class _Cluster:
         self._clients: dict[tuple[int, int], Any] = {}
         self.router_port, first, *_ = free_ports(2 * (SHARDS + 1) + 1)
         words = ["--tls", "--auth", "--port", str(first), "--router-port", str(self.router_port)]
-        stack.enter_context(launched(directory, [*words, *(f"--set={each}" for each in SETTINGS)]))
+        stack.enter_context(
+            launched(directory, [*words, NO_SNAPSHOTS, *(f"--set={each}" for each in SETTINGS)])
+        )
         self.proxy = self.client(self.router_port)
 
     def url(self, port: int, database: int) -> str:

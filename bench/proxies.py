@@ -19,7 +19,7 @@ from typing import Final
 
 from bench.compare import Comparison, compare
 from bench.harness.load import Case
-from bench.harness.servers import Kind, Server, running
+from bench.harness.servers import NO_SNAPSHOTS, Kind, Server, running
 from chaos.launching import launched
 from client.ports import free_port, free_ports
 
@@ -70,7 +70,7 @@ def carrying(directory: Path, *options: str, shards: int = 1) -> Iterator[list[S
     """
     node, *_, router, _, endpoint = free_ports(shards + 3)
     words = ["--port", str(node), "--router-port", str(router)]
-    words += ["--shards", str(shards), "--replicas", "0", "--router-mode", "proxy", *options]
+    words += ["--shards", str(shards), "--replicas", "0", "--router-mode", "proxy", NO_SNAPSHOTS, *options]
     words += ["--set", f"router-primary-port={endpoint}"] if shards == 1 else []
     with launched(directory, words) as record:
         pids = {each.name: each.key.pid for each in record.started}

@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from bench.harness.servers import NO_SNAPSHOTS
 from chaos.launching import launched
 from client.ports import free_ports
 
@@ -26,7 +27,7 @@ def grapevine_cluster(
     ports = free_ports(shards * (1 + replicas) + 1)  # the last is the router's
     first, router = ports[0], ports[-1]
     words = ["--port", str(first), "--router-port", str(router)]
-    words += ["--shards", str(shards), "--replicas", str(replicas)]
+    words += ["--shards", str(shards), "--replicas", str(replicas), NO_SNAPSHOTS]
     words += [word for setting in settings for word in ("--set", setting)]
     began = time.monotonic()
     with launched(directory, words):

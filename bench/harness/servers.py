@@ -18,6 +18,7 @@ from deploy.local.spawn import grapevine_argv
 from node.version import GRAPEVINE_VERSION
 
 END_S: Final = 10.0
+NO_SNAPSHOTS: Final = "--set=save="  # the peers run without them too
 OTHER_INSTALLATION: Final = "grapevine-other"
 
 
@@ -46,12 +47,16 @@ class Server:
     pid: int
 
 
+def _node_words(port: int, directory: Path) -> list[str]:
+    return ["node", "--port", str(port), "--dir", str(directory), NO_SNAPSHOTS]
+
+
 def grapevine_kind() -> Kind:
-    """A stand-alone node, started as `grapevine node` starts it."""
+    """A stand-alone node, started as `grapevine node` starts it, without persistence."""
     return Kind(
         "grapevine",
         GRAPEVINE_VERSION,
-        lambda port, directory: grapevine_argv(["node", "--port", str(port), "--dir", str(directory)]),
+        lambda port, directory: grapevine_argv(_node_words(port, directory)),
     )
 
 
@@ -68,7 +73,7 @@ def installed_kind(program: str) -> Kind:
     return Kind(
         OTHER_INSTALLATION,
         found[1],
-        lambda port, directory: [program, "node", "--port", str(port), "--dir", str(directory)],
+        lambda port, directory: [program, *_node_words(port, directory)],
     )
 
 

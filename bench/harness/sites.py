@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness.client import Client
-from bench.harness.servers import Kind, grapevine_kind, in_cluster, running, with_settings
+from bench.harness.servers import NO_SNAPSHOTS, Kind, grapevine_kind, in_cluster, running, with_settings
 from chaos.launching import READY_S, ServerFailed, launched
 from client.resp import encode_command
 from client.topology import parse_fields
@@ -73,7 +73,7 @@ def stand_alone(kind: Kind, directory: Path) -> Iterator[Site]:
 @contextmanager
 def cluster(shards: int, directory: Path) -> Iterator[list[Site]]:
     """The first shard of a cluster without replicas, and its proxy in a spread and in a whole database."""
-    options = ["--port=0", f"--shards={shards}", "--replicas=0", "--no-router", "--fork"]
+    options = ["--port=0", f"--shards={shards}", "--replicas=0", "--no-router", "--fork", NO_SNAPSHOTS]
     options += (f"--set={name}={value}" for name, value in CLUSTER_SETTINGS.items())
     with launched(directory / "nodes", options) as record:
         first = next(each for each in record.started if _owns_tag(each.port))

@@ -168,6 +168,7 @@ class Cluster:
         self._settings = (
             f"missing-copy-timeout-ms={MISSING_COPY_TIMEOUT_MS}",
             "failover-patience-ms=0",  # short faults must cause elections, or they would test no safety rule
+            "save=",
             *settings,
             f"write-durability={durability}",
         )

@@ -15,6 +15,7 @@ from deploy.following.footprint import DATABASES, Footprint
 from deploy.following.side import Layout
 from deploy.following.switch_checks import config_of
 from deploy.following.traffic import ACROSS_DATABASES, Traffic
+from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 
 HEADINGS: Final = ("database", "keys", "memory here", "can be spread")
 SHARDS_MIN: Final = 3
@@ -22,7 +23,12 @@ SHARD_BYTES: Final = 4_500_000_000  # with FULLNESS, for the nodes of 8 GB in do
 FULLNESS: Final = 0.75
 MAXMEMORY_MB_MIN: Final = 16
 # The source's parameters that the cluster should have too, and their defaults here.
-CARRIED: Final = {"appendonly": "no", "appendfsync": "everysec", "save": "", "notify-keyspace-events": ""}
+CARRIED: Final = {
+    "appendonly": "no",
+    "appendfsync": "everysec",
+    "save": DEFAULT_SAVE_RULES,
+    "notify-keyspace-events": "",
+}
 
 
 async def carried_settings(source: Layout) -> dict[str, str | None]:

@@ -66,7 +66,6 @@ class LastCopy:
         """Deletes a temporary snapshot once it is loaded."""
         if await trio.Path(self._marker).exists():
             await self._node.loaded.wait()
-            self._node.persistence.note_snapshot(exists=False)
             await trio.to_thread.run_sync(self._delete_snapshot)
 
     def _delete_snapshot(self) -> None:

@@ -150,6 +150,8 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         tls = _tls_settings(options.tls_dir, options.port, options.kind) if options.tls_dir else ()
         has_names = _clients_use_names(given, options, nodes[0], has_tls=bool(tls))
         options.set = [*tls, *([f"{PREFERRED}=hostname"] if tls or has_names else []), *options.set]
+        if "save" not in given.given:  # the volume has no room for a new snapshot beside an old one
+            options.set.append("save=")
         if options.encryption_key_file and options.encryption_key_file.exists():
             options.set.append(f"encryption-key-file={options.encryption_key_file}")
         is_node, fixed = options.kind == "node", "maxmemory" in given.on_command_line

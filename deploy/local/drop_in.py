@@ -24,7 +24,6 @@ PRESET: Final = {
     **OF_DROP_IN,
     PROXY_PORT: "0",
     "spread-databases": "none",
-    "save": DEFAULTS["redis"]["save"],
     "maxmemory-policy": DEFAULTS["redis"]["maxmemory-policy"],
 }
 

@@ -24,7 +24,6 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply
 from deploy.local.child import EXIT_S, Child
-from deploy.local.first_snapshots import take_first_snapshots
 from deploy.local.last_save import LastSave
 from deploy.local.life import Stage
 from deploy.local.refused_stop import NOT_SAVED, find_unable_primary
@@ -79,7 +78,6 @@ class OrderlyStop:
     async def run(self) -> None:
         cluster = self._cluster
         with mark_stopping(cluster.plan.directory), self._steps:
-            await cluster.run_until(_is_killing, self._begin_saving)
             await cluster.run_until(_is_killing, self._check_primaries)
             await trio.lowlevel.checkpoint_if_cancelled()
             await self._end_clients()
@@ -103,15 +101,6 @@ class OrderlyStop:
             await cluster.run_until(_is_killing, self._shutdown.refuse)
             if self._shutdown.has_ended_clients:
                 await self._end("router", cluster.children_of("router"))
-
-    async def _begin_saving(self) -> None:
-        options = self._options or ()
-        if self._discards or "nosave" in options or not self._may_refuse():
-            return
-
-        name = await take_first_snapshots(self._cluster.plan)
-        if name and "force" not in options:
-            self._refuse(name)
 
     async def _check_primaries(self) -> None:
         if self._may_refuse() and (name := await find_unable_primary(self._cluster.plan, self._options)):

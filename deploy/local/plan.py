@@ -39,6 +39,7 @@ from deploy.local.access.client_options import ClientOptions
 from deploy.local.access.password import shared_config
 from deploy.local.shared_settings import by_key, is_drop_in, key_of
 from gossip.slots import SLOT_COUNT
+from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.config.security_parameters import SENT_BY_PROXIES, Renames, rename_pairs
 from node.config.service_parameters import OWN_PORT, UNIX_SOCKETS
 
@@ -105,6 +106,11 @@ class ClusterKind(Enum):
         """Whether it was made with --engine memcached."""
         return self in (ClusterKind.MEMCACHED, ClusterKind.THREADS)
 
+    @property
+    def defaults(self) -> tuple[str, ...]:
+        """Settings for all its processes, which the user's override. memcached keeps nothing on disk."""
+        return ("save=",) if self.is_memcached else ()
+
 
 @dataclass(frozen=True, slots=True)
 class ProcessPlan:
@@ -158,23 +164,16 @@ def proxy_port_in(settings: Sequence[str]) -> int:
     return int(value) if value.isdecimal() else 0
 
 
-def saves_only_at_stop(settings: Sequence[str]) -> bool:
-    """Whether these settings choose no persistence, and do not rule a snapshot out."""
-    last = by_key(settings)
-    is_chosen = "save" in last or last.get("appendonly", "no").lower() == "yes"
-    is_ruled_out = last.get("dbfilename") == "" or "nosave" in last.get("shutdown-on-sigterm", "").lower()
-    return not (is_chosen or is_ruled_out)
-
-
 def describe_data(settings: Sequence[str]) -> str:
     """One line for the user on whether the data survives a restart with these settings."""
     last = by_key(settings)
     if last.get("appendonly", "no").lower() == "yes":
         return "data     in memory, and on disk in a log (appendonly yes)"
-    if last.get("save", "").strip('"') and last.get("dbfilename") != "":
-        return f"data     in memory, and in periodic snapshots (save {last['save']})"
-    if saves_only_at_stop(settings):
-        return "data     in memory, and saved at a stop; --set appendonly=yes keeps it through a crash"
+
+    rules = last.get("save", DEFAULT_SAVE_RULES).strip('"')
+    if rules and last.get("dbfilename") != "":
+        return f"data     in memory, and in periodic snapshots (save {rules})"
+
     if last.get("tiering-dir"):
         return "data     in memory and tiering-dir, until a node stops; --set appendonly=yes keeps it"
     return "data     in memory only; --set appendonly=yes keeps it on disk as well"
@@ -291,7 +290,7 @@ class ClusterPlan(ClusterSettings):
 
     def config(self) -> Config:
         """What all processes share: DIR/processes.conf as it is now, then `settings`. Raises ConfigError."""
-        return shared_config(self.directory, self.settings)
+        return shared_config(self.directory, [*self.kind.defaults, *self.settings])
 
     @property
     def node_count(self) -> int:
@@ -498,6 +497,8 @@ def check_router_count(count: int) -> None:
 
 def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
     """What the kind of cluster asks of this process. The user's settings override it."""
+    yield from plan.kind.defaults
+
     door = "memcached-tls-port" if plan.memcached_tls else "memcached-port"
     if plan.kind is ClusterKind.MEMCACHED:
         yield f"{door}={plan.client_address_of(process.port).port}"

@@ -7,7 +7,6 @@ cluster.json identifies by pid and start time, or that hold the lock of a node d
 from __future__ import annotations
 
 import contextlib
-import math
 import signal
 import time
 from collections.abc import Awaitable, Callable
@@ -23,13 +22,12 @@ from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dum
 from deploy.local.access.own_login import enter_own
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.child import Spawner
-from deploy.local.first_snapshots import find_unsaved_primaries, take_first_snapshots
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher
 from deploy.local.life import Stage
 from deploy.local.orders import stop
-from deploy.local.plan import ClusterPlan, ProcessPlan
+from deploy.local.plan import ProcessPlan
 from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
 from deploy.local.refused_stop import describe_refusal, find_unable_primary
@@ -63,18 +61,12 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
     launcher = record.launcher
     plan = record.plan(directory)
     running = find_running(plan, record)
+    last_save = trio.run(LastSave.ask, plan) if running else LastSave(plan)
     if dry_run:
-        outlook = trio.run(_outlook, plan) if running else LastSave(plan).outlook()
-        reporter.note(f"would stop {len(running)} processes of the cluster in {directory}; {outlook}")
+        count = len(running)
+        reporter.note(f"would stop {count} processes of the cluster in {directory}; {last_save.outlook()}")
         return 0
 
-    if running and record.formed:
-        unable = trio.run(partial(_save_first, plan, force=force))
-        if unable and not force:
-            reporter.failed(describe_refusal(directory, unable))
-            return 1
-
-    last_save = trio.run(LastSave.ask, plan) if running else LastSave(plan)
     watch = _SaveWatch(last_save, force=force)
     if launcher is not None and is_alive(launcher):
         reporter.progress(f"waiting for the launcher (process {launcher.pid}) to stop the cluster")
@@ -119,20 +111,6 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
         return 1
     reporter.note(text)
     return 0
-
-
-async def _save_first(plan: ClusterPlan, *, force: bool) -> str:
-    """Returns the name of a primary that cannot save. A forced stop must also get past a disk that hangs."""
-    with trio.move_on_after(LAUNCHER_MS / 1000 if force else math.inf):
-        return await take_first_snapshots(plan)
-    return ""
-
-
-async def _outlook(plan: ClusterPlan) -> str:
-    """What a stop would do with the data."""
-    if await find_unsaved_primaries(plan):
-        return f"the data stays in {plan.directory}"
-    return (await LastSave.ask(plan)).outlook()
 
 
 class _SaveWatch:

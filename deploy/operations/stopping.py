@@ -15,14 +15,14 @@ from typing import Final
 
 import trio
 
-from client.call import call, call_ok
+from client.call import call
 from client.connection import NoAnswer
 from client.errors import Failed
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply
 from client.save_request import POLL_INTERVAL_S, save_now
 from client.settings import settings_at
-from client.topology import Address, BadView, parse_fields, parse_info
+from client.topology import Address, BadView, parse_info
 from deploy.operations.rolling import parameters
 
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
@@ -39,7 +39,7 @@ class Unsaved(Enum):
 
 
 def saves_data(values: Mapping[str, str]) -> bool:
-    """Whether a node with these parameters writes its data to disk. A missing one has Grapevine's default."""
+    """Whether a node with these parameters writes its data to disk. A missing `save` counts as empty."""
     return values.get("appendonly") == "yes" or bool(values.get("save") and values.get("dbfilename") != "")
 
 
@@ -91,17 +91,9 @@ async def finds_data_again(
         Failed: the node cannot be asked.
     """
     now = await parameters(address, "save", AT_SIGTERM, *DATA_FILES)
-    if not now.get("save") and await _has_rules(address):
-        now["save"] = "always"
     saves = saves_data(now) if then is None else saves_at_stop(now, shutdown)
     then = {**(now if then is None else then), **await settings_at(address)}
     return saves and all(now.get(name) == then.get(name) for name in DATA_FILES)
-
-
-async def _has_rules(address: Address) -> bool:
-    """A node that has a snapshot keeps it current even without `save`. Raises Failed."""
-    info = await call_ok(address, "INFO", "persistence")
-    return isinstance(info, bytes) and parse_fields(info).get("grapevine_rdb_has_rules") == "1"
 
 
 async def refuse_data_loss(

@@ -256,7 +256,7 @@ class Config:
 
     def ignored(self) -> list[str]:
         """A warning for each setting that is accepted but has no effect."""
-        saves_nowhere = self.text("save") and not self.text("dbfilename")
+        saves_nowhere = "save" in self.given and self.text("save") and not self.text("dbfilename")
         return [
             *(
                 f"{each.name} is ignored. {group.why}"
@@ -644,7 +644,7 @@ class Config:
         if parameter is None:
             problems[where] = f"{where}: {describe_unknown(name)}"
             return
-        if in_file and parameter.kind.adds_up and text:
+        if in_file and parameter.kind.adds_up and text and parameter.name in self.given:
             text = f"{parameter.kind.show(self._values[parameter.name])} {text}".lstrip()
         try:
             value = parameter.kind.parse(text, self._values[parameter.name])

@@ -50,13 +50,15 @@ class FileName(Kind):
         return text
 
 
+DEFAULT_SAVE_RULES: Final = "3600 1 300 100 60 10000"  # Redis's
+
 PERSISTENCE_PARAMETERS: Final = (
     Parameter(
-        "save", SaveRules(), "",
+        "save", SaveRules(), DEFAULT_SAVE_RULES,
         doc="When the node writes a snapshot to `dbfilename`, as pairs of seconds and changes. `900 1 300"
         " 10` saves after 900 s if there was one change, and after 300 s if there were ten. With any rule the"
-        " node also saves at a graceful shutdown. Empty: only on SAVE and BGSAVE. If you do not set it, a"
-        " node that has a snapshot and no append-only log keeps that snapshot current by Redis's rules.",
+        " node also saves at a graceful shutdown. Empty: only on SAVE and BGSAVE. That is the default of"
+        " memcached's nodes, and of pods without persistence.",
     ),
     Parameter(
         "dbfilename", FileName(optional=True), "dump.rdb", runtime=False,

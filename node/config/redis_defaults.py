@@ -31,10 +31,6 @@ class Difference:
 
 DIFFERENCES: Final = (
     Difference(
-        "save", "3600 1 300 100 60 10000", "the node writes no snapshots, and a restart loses its data",
-        lambda config: not config.flag("appendonly"),
-    ),
-    Difference(
         "maxmemory-policy", "noeviction", "the node evicts keys with a TTL at maxmemory",
         lambda config: config.file is not None or config.integer("maxmemory") > 0,
     ),
@@ -54,10 +50,12 @@ DEFAULTS: Final[Mapping[str, Mapping[str, str]]] = {
 
 
 def defaults_for(config: Config, name: str) -> Mapping[str, str]:
-    """The values of `--defaults NAME`. A node for memcached's clients evicts any item, as memcached does."""
+    """The values of `--defaults NAME`. A node for memcached's clients evicts any item, and saves none."""
     ports = config.integer("memcached-port"), config.integer("memcached-tls-port")
     is_memcached = not config.is_member and (any(ports) or config.text("memcached-unixsocket"))
-    return {"maxmemory-policy": MEMCACHED_POLICY, **DEFAULTS[name]} if is_memcached else DEFAULTS[name]
+    if is_memcached and name == "grapevine":
+        return {"maxmemory-policy": MEMCACHED_POLICY, "save": ""}
+    return DEFAULTS[name]
 
 
 def differing_defaults(config: Config, preset: Container[str] = ()) -> Iterator[str]:

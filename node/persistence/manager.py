@@ -4,9 +4,6 @@
     running    tick()       a few times a second: starts a snapshot if a `save` rule is due
     shutdown   finish()     writes a last snapshot if `save` has rules, or on SHUTDOWN SAVE
 
-A start loads any snapshot file, however old. So once a node has one, Redis's default rules keep it current,
-unless the owner has set `save`.
-
 One snapshot file is written at a time, while clients are served (saving.py). With `appendonly`, the node
 loads the AOF (append_log.py) at startup. If there is no AOF yet, the snapshot file becomes its base.
 """
@@ -23,7 +20,6 @@ from typing import TYPE_CHECKING, Final
 
 from node import shard_state
 from node.config.config import Config
-from node.config.redis_defaults import DEFAULTS
 from node.config.siblings import Siblings
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.rdb_values import SnapshotOverrun
@@ -214,15 +210,13 @@ class Persistence(DataFiles):
             on_loaded=self._note_loaded,
         )
 
-        self._has_snapshot = False  # this process has found or written the file
         self._rules = parse_rules(self._rules_text)
         config.on_change(
             "rdb-dialect", lambda dialect: setattr(engine.keyspace, "valkey_dialect", dialect == "valkey")
         )
         replication.data.on_replaced = self.save_soon
         config.on_change("appendonly", self._switch_log, now=False)
-        for name in ("save", "appendonly"):
-            config.after_change(name, self._choose_rules)
+        config.after_change("save", self._choose_rules)
         for name in ("stop-writes-on-bgsave-error", "write-durability"):
             config.after_change(name, self._judge_writes)
 
@@ -287,8 +281,8 @@ class Persistence(DataFiles):
 
     @property
     def is_saved_by_hand(self) -> bool:
-        is_unasked = not self._config.text("save") and not self._config.flag("appendonly")
-        return is_unasked and (self._status.without_rules or bool(self._rules))
+        is_unasked = not self._rules and not self._config.flag("appendonly")
+        return is_unasked and self._status.without_rules
 
     @property
     def is_saving(self) -> bool:
@@ -322,11 +316,6 @@ class Persistence(DataFiles):
         if self._rules:
             self._outdatings += 1
             self.save_soon()
-
-    def note_snapshot(self, *, exists: bool) -> None:
-        """The snapshot file was found, written or deleted."""
-        self._has_snapshot = exists
-        self._choose_rules()
 
     def discount(self, changes: int) -> None:
         """Keeps these changes from making a `save` rule due. The caller has them saved itself."""
@@ -375,8 +364,6 @@ class Persistence(DataFiles):
             *self.log.info_fields(),
             ("grapevine_disk_failure", self.failure),
             ("grapevine_rdb_save_due", self.is_save_due),
-            ("grapevine_rdb_has_rules", bool(self._rules)),
-            ("grapevine_rdb_awaits_first_save", self._awaits_first_save),
             ("grapevine_local_drop_in", self._is_drop_in),
             ("grapevine_given_up_copy", self._given_up),
             ("grapevine_aof_dropped_bytes", stored.dropped_bytes),
@@ -548,7 +535,6 @@ class Persistence(DataFiles):
         """Loads what `stored.find` has found, and starts the AOF if it is on. See `StoredData.load`."""
         logged = self._config.flag("appendonly")
         self._switching = True  # CONFIG SET appendonly takes effect after the loading
-        self.note_snapshot(exists=await self.stored.has_snapshot())
         await self.stored.load(keep_expired=keep_expired, room_bytes=room_bytes)
 
         self._switching = False
@@ -699,23 +685,7 @@ class Persistence(DataFiles):
     @property
     def _rules_text(self) -> str:
         """The `save` rules in effect."""
-        config = self._config
-        if self._has_snapshot and self._is_unchosen:
-            return config.text("save") or DEFAULTS["redis"]["save"]
-        return config.text("save") if self.has_file else ""
-
-    @property
-    def _is_unchosen(self) -> bool:
-        """Whether the owner has neither set `save` nor turned the AOF on."""
-        config = self._config
-        is_set = "save" in config.given or config.held("save").source != "file"
-        return not (is_set or config.flag("appendonly"))
-
-    @property
-    def _awaits_first_save(self) -> bool:
-        """Whether only the lack of a snapshot keeps this node from saving when it stops."""
-        discards = "nosave" in self._config.text("shutdown-on-sigterm").split()
-        return self._is_unchosen and self.has_file and not self._rules and not discards
+        return self._config.text("save") if self.has_file else ""
 
     def _choose_rules(self) -> None:
         self._rules = parse_rules(self._rules_text)
@@ -770,8 +740,7 @@ class Persistence(DataFiles):
             status.saved_ms, status.saved_s = self._clock_ms(), int(self._now_s())
             status.took_s = (status.saved_ms - save.began_ms) // 1000
             status.saves += 1
-            status.without_rules = not self._config.text("save")
-            self.note_snapshot(exists=True)
+            status.without_rules = not self._rules
         self._judge_writes()
         return trouble
 

@@ -176,14 +176,14 @@ class StoredData:
             raise LoadError(
                 f"cannot tell whether the log in {self._aof.directory} is current: {error}"
             ) from error
-        return is_outdated and await self.has_snapshot()
+        return is_outdated and await self._has_snapshot()
 
-    async def has_snapshot(self) -> bool:
+    async def _has_snapshot(self) -> bool:
         """Whether the snapshot file exists. Raises LoadError."""
         return self.has_file and await self._size(self.path) is not None
 
     async def _find_snapshot(self) -> bool:
-        if not await self.has_snapshot():
+        if not await self._has_snapshot():
             self._loading = None
             return False
         with self._saying_how_to_go_without(log=False):

@@ -146,7 +146,7 @@ class NodeServer(Server):
 
     def command(self, directory: Path) -> list[str]:
         command = [sys.executable, "-m", "node", "--port", str(self.port), "--dir", str(directory)]
-        settings = ("enable-debug-command=yes", *MODES, *["debug-halts=1"] * IS_HALTING)
+        settings = ("save=", "enable-debug-command=yes", *MODES, *["debug-halts=1"] * IS_HALTING)
         command += timings.options() if "--cluster" in self._options else []
         return [*command, *(f"--set={each}" for each in settings)]
 

@@ -143,12 +143,11 @@ def test_invalid_settings_and_zones_are_rejected(
 @pytest.mark.parametrize(
     ("settings", "told"),
     [
-        ((), "saved at a stop"),
-        (("shutdown-on-sigterm=nosave",), "in memory only"),
+        ((), "save 3600 1 300 100 60 10000"),
         (("save=",), "in memory only"),
         (("save=3600 1",), "save 3600 1"),
         (("APPENDONLY=yes", "save=3600 1"), "appendonly yes"),
-        (("appendonly=yes", "appendonly=no"), "saved at a stop"),
+        (("appendonly=yes", "appendonly=no"), "periodic snapshots"),
     ],
 )
 def test_up_shows_whether_data_is_persisted(settings: tuple[str, ...], told: str) -> None:
