@@ -398,7 +398,7 @@ def test_reports_cover_the_primaries(cluster, say, protocol):
     assert b"mset" in say("LATENCY HISTOGRAM")
     say(f"HELLO {protocol}")
     assert all(b"%d" % port in say("MEMORY DOCTOR") for port in cluster.ports)
-    wait_until(lambda: all(each in say("INFO") for each in (b"tiering_enabled:0", b"rdb_saves:0")), "INFO")
+    wait_until(lambda: all(each in say("INFO") for each in (b"tiering_enabled:0", b"aof_rewrites:0")), "INFO")
     for spec in rows():
         if spec.report and spec.name != "latency|graph":
             assert not say.wire.call(*sample(spec)).startswith(b"-"), spec.name

@@ -328,7 +328,7 @@ class Ours:
         self, *settings: str, hash_key: bytes = b"", clock: HeldClock | None = None, file: Path | None = None
     ) -> None:
         self._clock = clock
-        self.config = Config.load(file, ["enable-debug-command=yes", *_MOVING, *MODES, *settings])
+        self.config = Config.load(file, ["save=", "enable-debug-command=yes", *_MOVING, *MODES, *settings])
         self.errors: list[BaseException] = []
         self.engine = assemble_engine(
             self,

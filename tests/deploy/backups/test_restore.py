@@ -44,7 +44,7 @@ async def test_a_backup_goes_into_an_empty_node_only(emptied, tmp_path, monkeypa
     run = partial(trio.to_thread.run_sync, restore, emptied, [tmp_path / "backup"], None, reporter)
     assert await run() == 0
     reporter.note.assert_called_once_with(f"restored 2 keys from {tmp_path / 'backup'} into 1 shard")
-    parts = [each.args[1] for each in reporter.progress.call_args_list]
+    parts = [each.args[1] for each in reporter.progress.call_args_list if len(each.args) > 1]
     assert (parts[0], parts[-1]) == (64 / find_source([tmp_path / "backup"]).parts[0].size_bytes, 1)
     await call(emptied, "SET a newer")
     assert await run() == 1

@@ -53,7 +53,7 @@ class World:
 
     def __init__(self, directory, **changes):
         vars(self).update(changes)
-        self.config = Config.load(None, [f"dir={directory}", *self.settings])
+        self.config = Config.load(None, [f"dir={directory}", "save=", *self.settings])
         self.cluster = self.election = self.health = self.persistence = self.shard_role = self
         self.files, self.save_at_end, self.save_soon, self.loaded = Files(), Mock(), Mock(), trio.Event()
         self.loaded.set()

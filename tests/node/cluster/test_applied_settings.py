@@ -211,8 +211,8 @@ def test_the_log_names_each_change_but_no_confidential_value(caplog):
 
 def test_a_start_does_not_warn_of_a_default_that_a_setting_replaces():
     member = Member("maxmemory=1gb")
-    assert len(list(differing_defaults(member.config))) == 2
-    member.decide(**{"save": "60 1", "maxmemory-policy": "noeviction"})
+    assert len(list(differing_defaults(member.config))) == 1
+    member.decide(**{"maxmemory-policy": "noeviction"})
     assert list(differing_defaults(member.config)) == []
 
 

@@ -42,10 +42,9 @@ def test_every_default_that_differs_is_listed() -> None:
 @pytest.mark.parametrize(
     ("text", "named"),
     [
-        ("", "save maxmemory-policy bind"),
-        ("bind 0.0.0.0\nappendonly yes", "maxmemory-policy"),
-        ('bind *\nrequirepass x\nsave ""', "maxmemory-policy"),
-        ("bind 127.0.0.1 -::1\nmaxmemory-policy allkeys-lru", "save"),
+        ("", "maxmemory-policy bind"),
+        ("bind 0.0.0.0", "maxmemory-policy"),
+        ("maxmemory-policy allkeys-lru", "bind"),
     ],
 )
 def test_the_advised_line_ends_its_warning(tmp_path: Path, text: str, named: str) -> None:
@@ -61,9 +60,9 @@ def test_the_advised_line_ends_its_warning(tmp_path: Path, text: str, named: str
 def test_the_terminal_and_the_log_both_get_the_warning(tmp_path: Path) -> None:
     terminal, log = tmp_path / "terminal", tmp_path / "log"
     words = ("--port", str(free_ports(1).start), "--dir", str(tmp_path), "--set", f"logfile={log}")
-    with process("node", *words, log=terminal):
+    with process("node", *words, "--set", "maxmemory=1gb", log=terminal):
         wait_until(lambda: log.exists() and "ready" in log.read_text())
-    assert [each.read_text().count("write: save 3600 1") for each in (terminal, log)] == [1, 1]
+    assert [each.read_text().count("write: maxmemory-policy") for each in (terminal, log)] == [1, 1]
 
 
 @pytest.mark.parametrize(

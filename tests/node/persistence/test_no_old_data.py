@@ -16,12 +16,12 @@ from tests.support.in_process import call, pipeline, start_node
     ("settings", "commands", "is_current"),
     [
         ((), ["SAVE"], True),
-        ((), ["PING"], False),
+        ((), ["PING"], True),
         (("save=",), ["SAVE"], False),
         ((), ["SAVE", "CONFIG SET appendonly no"], True),
     ],
 )
-async def test_a_snapshot_stays_current_unless_save_is_set(nursery, tmp_path, settings, commands, is_current):
+async def test_a_snapshot_stays_current_unless_save_is_empty(nursery, tmp_path, settings, commands, is_current):
     node, address = await start_node(nursery, tmp_path, *settings)
     await pipeline(address, "SET price old", *commands)
     assert await finds_data_again(address) == is_current

@@ -103,7 +103,7 @@ def test_a_killed_process_leaves_the_old_file(tmp_path: Path) -> None:
 
 def test_rules_save_and_commands_answer(tmp_path: Path) -> None:
     with Lasting(tmp_path / "a").start() as node:
-        assert node.call(b"CONFIG", b"GET", b"save") == [b"save", b""]
+        assert node.call(b"CONFIG", b"GET", b"save") == [b"save", b"3600 1 300 100 60 10000"]
         assert not (tmp_path / "a" / "dump.rdb").exists()
         node.call(b"CONFIG", b"SET", b"save", b"1 2")
         node.call(b"SET", b"a", b"1")
