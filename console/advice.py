@@ -28,7 +28,7 @@ REMEDIES: Final[Mapping[ProblemKind, str]] = {
     " replicas.",
     ProblemKind.DISK_FAILED: "It cannot take writes as a primary. Free some space, or repair its disk.",
     ProblemKind.NOT_IN_SYNC: "If this persists, check its network and its processor, or add a shard.",
-    ProblemKind.SAVE_FAILED: "Check its free disk space and its log.",
+    ProblemKind.SAVE_FAILED: "Check its log, and its free disk space and memory.",
     ProblemKind.TIER_FAILED: "Repair the disk. Restart the node once another copy of its shard is primary.",
     ProblemKind.TIER_FILE_SYSTEM_FULL: "It holds less than tiering-max-bytes allows. Free some space.",
     ProblemKind.MEMORY_NEARLY_FULL: "Writes fail when it is full. Raise maxmemory, add a shard, or allow"

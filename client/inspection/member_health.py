@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
 
 NEARLY_FULL: Final = 0.9
+SAVE_ATTEMPTS_MAX: Final = 3  # heavy writes often make a save begin again once
 DAMAGED: Final = "damaged: "  # in INFO, before the command or snapshot that a replica cannot apply
 DAY_S: Final = 86_400
 WARN_AHEAD_S: Final = 30 * DAY_S  # of a certificate's expiry
@@ -154,11 +155,13 @@ def is_left_out(replica_id: str, info: Mapping[str, str]) -> bool:
 def resource_problems(view: NodeView) -> Iterator[ProblemKind]:
     """Problems with a member's disk, memory and connections."""
     info = view.info
+    is_outrun = view.number("rdb_saves_consecutive_failures") >= SAVE_ATTEMPTS_MAX
+
     if view.writes_refused and (view.owned or not view.cluster):  # clients write only to the owners of slots
         yield ProblemKind.WRITES_REFUSED
     elif disk_failure(info):
         yield ProblemKind.DISK_FAILED
-    elif info.get("rdb_last_bgsave_status") == "err":
+    elif info.get("rdb_last_bgsave_status") == "err" or is_outrun:
         yield ProblemKind.SAVE_FAILED
     if info.get("tiering_state") == "failed":
         yield ProblemKind.TIER_FAILED

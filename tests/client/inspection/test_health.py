@@ -55,6 +55,8 @@ def changed(address, **fields):
         (changed(A, writes_refused="MISCONF"), "WRITES_REFUSED"),
         (changed(C, writes_refused="NOREPLICAS"), ""),
         (changed(A, info={"rdb_last_bgsave_status": "err"}), "SAVE_FAILED"),
+        (changed(A, info={"rdb_saves_consecutive_failures": "3"}), "SAVE_FAILED"),
+        (changed(A, info={"rdb_saves_consecutive_failures": "1"}), ""),
         (changed(C, info={"grapevine_disk_failure": "full"}), "DISK_FAILED"),
         (changed(C, info={"aof_last_write_status": "err"}), "DISK_FAILED"),  # as Redis says it
         (changed(A, info={"grapevine_in_sync": HEALTHY[A].id}), "NOT_IN_SYNC"),
