@@ -30,7 +30,7 @@ from bench.harness.writer import Writer
 from chaos.launching import ServerFailed
 from client.resp import encode_command
 from client.slot_moves import move_group
-from client.topology import Address, parse_fields
+from client.topology import Address, parse_address, parse_fields
 from gossip.slots import SLOT_COUNT, slot_of
 
 MOVING: Final = 2_000  # slots, from 0 on
@@ -91,7 +91,7 @@ class RedirectedClient:
                     reply = next(replies)
                     word, *rest = reply.split()
                     if word in (b"-MOVED", b"-ASK"):
-                        there = int(rest[1].rpartition(b":")[2])
+                        there = parse_address(rest[1].decode()).port
                         again.append((key, there, word == b"-ASK"))
                         self._at = there if word == b"-MOVED" else self._at
                     elif word == b"-TRYAGAIN":

@@ -1,6 +1,6 @@
 """`grapevine bench vectors`: vector search beside Redis 8 and the bare libraries.
 
-docs/internals/vector-index.md describes the method and gives the results.
+docs/internals/vector-index.md describes the method.
 """
 
 import argparse

@@ -407,9 +407,7 @@ class ManagerState:
 
 
 def encode(state: ManagerState) -> bytes:
-    """Format 2 only while a change is half applied: 0.7 would take it for complete, so it must refuse."""
-    number = FORMAT if any(each.told and each.told.unsure for each in state.groups.values()) else 1
-    return b'{"format":%d,%b' % (number, msgspec.json.encode(state)[1:])
+    return b'{"format":%d,%b' % (FORMAT, msgspec.json.encode(state)[1:])
 
 
 def decode(text: bytes) -> ManagerState:

@@ -8,6 +8,7 @@ from typing import Final
 from bench.harness.client import Client
 from chaos.launching import ServerFailed
 from client.resp import encode_command
+from client.topology import parse_address
 from gossip.slots import SLOT_COUNT, slot_of
 
 BATCH: Final = 50  # reads that travel together
@@ -159,4 +160,4 @@ def _roles(client: Client) -> dict[int, list[str]]:
     """The slot ranges of each node in CLUSTER NODES, by port."""
     lines = (client.ask([encode_command("CLUSTER", "NODES")])[0] or b"").decode().splitlines()
     fields = [line.split() for line in lines]
-    return dict(sorted((int(each[1].partition("@")[0].rpartition(":")[2]), each[8:]) for each in fields))
+    return dict(sorted((parse_address(each[1].partition("@")[0]).port, each[8:]) for each in fields))

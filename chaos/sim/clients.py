@@ -21,6 +21,7 @@ from chaos.sim.checkers import Violation
 from chaos.sim.histories import Key, Leadership
 from chaos.sim.streams import End
 from client.resp import encode_command
+from client.topology import split_address
 
 if TYPE_CHECKING:
     from chaos.sim.cluster import Cluster
@@ -275,7 +276,7 @@ class Client:
         self._owners.pop(self._key.slot, None)
         words = reply.split()
         if words[0] in (b"-MOVED", b"-ASK"):
-            host, _, port = words[2].decode().rpartition(":")
+            host, port = split_address(words[2].decode())
             if words[0] == b"-MOVED":
                 self._owners[self._key.slot] = (host, int(port))
             else:

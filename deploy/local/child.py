@@ -207,7 +207,7 @@ class Child:
         """Reports the end of a run. Returns the pause before the next one; None if there is none."""
         stage = self._cluster.stage
         if self.has_failed and not self._is_up:
-            self.ports.release()  # clients would wait in vain, and an older version binds them itself
+            self.ports.release()  # clients would wait in vain
 
         if stage.is_starting:
             self._cluster.fail(self._account())

@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from deploy.local.report import Reporter
 
 LAYOUT_FILE: Final = "setup.json"
-FORMAT_WITH_NAMES: Final = 2  # adds `tls_names`; a file of format 1 has no number
+FORMAT: Final = 2  # adds `tls_names`; a file of format 1 has no number
 FORMAT_MAX: Final = 4  # 3 and 4 describe machines, and are only read to convert them
 SHARED_FILE: Final = "shared.conf"
 
@@ -158,9 +158,8 @@ def _shared(options: SetupOptions, members: Sequence[Member], *, is_new: bool) -
 
 
 def _keep_layout(directory: Path, layout: Layout) -> None:
-    stored = {name: getattr(layout, name) for name in ("zones", "subnet", "nodes", "port", "router_port")}
-    if layout.tls_names:  # version 0.8 must refuse this file: it would make certificates without the names
-        stored |= {"tls_names": layout.tls_names, "format": FORMAT_WITH_NAMES}
+    names = ("zones", "subnet", "nodes", "port", "router_port", "tls_names")
+    stored = {"format": FORMAT} | {name: getattr(layout, name) for name in names}
     replace_file(directory / LAYOUT_FILE, json.dumps(stored, indent=1).encode() + b"\n")
 
 

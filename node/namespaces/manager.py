@@ -158,7 +158,7 @@ class NamespaceManager:
     # --- stand-alone replicas and following clusters ------------------------------------------------------
 
     def resend(self) -> None:
-        """Call it when a reader resumes our stream: an older version of it may have skipped the changes."""
+        """Call it when a reader resumes our stream. It may have been Redis, which skips the changes."""
         self._is_unsent = True
 
     def tick(self) -> None:

@@ -54,7 +54,7 @@ class SavedIndexes(Protocol):
         ...
 
     def resend(self) -> None:
-        """Call it when a replica resumes our stream: an older version of it may have skipped the catalog."""
+        """Call it when a replica resumes our stream. It may have been Redis, which skips the catalog."""
         ...
 
 

@@ -47,7 +47,7 @@ def test_every_value_is_kept():
     assert (new["format"], new["groups"]["one"]["told"]["unsure"]) == (2, ["user app"])
 
 
-def test_its_changes_end_and_then_the_older_version_can_open_it_again(driver):
+def test_its_changes_end_without_a_restart(driver):
     pids = {name: dict(each.pids) for name, each in driver.world.clusters.items()}
     driver.step()
     assert password_hash("a" * 16) in driver.world.clusters["one"].config.users["app"]
@@ -56,7 +56,7 @@ def test_its_changes_end_and_then_the_older_version_can_open_it_again(driver):
     driver.settle()
     assert {each.status for each in driver.reconciler.state.groups.values()} == {"available"}
     assert {name: each.pids for name, each in driver.world.clusters.items()} == pids
-    assert json.loads(driver.disk)["format"] == 1
+    assert json.loads(driver.disk)["format"] == 2
 
 
 def test_snapshots_whose_names_differ_only_in_case_stay_apart(driver):

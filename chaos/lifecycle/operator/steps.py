@@ -17,6 +17,7 @@ from typing import Final, Literal, NamedTuple
 
 from chaos.lifecycle.operator.look import FIRST_PORT, KEY_COUNT, OBSERVER, ROUTER_PORT, Look
 from client.login import MEMBER_USER
+from client.topology import parse_address
 from node.config.parameter_kinds import BadValue, Choice, Integer, Parameter, YesNo
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
@@ -309,7 +310,7 @@ def reports(rng: Random, look: Look) -> Step:
 
     def holds(result: Result) -> bool:
         said = json.loads(result.output)
-        ports = sorted(int(each["address"].rpartition(":")[2]) for each in said["members"])
+        ports = sorted(parse_address(each["address"]).port for each in said["members"])
         return ports == look.facts["members"]
 
     return Step(

@@ -1,7 +1,7 @@
 """Gives the members of a local cluster a login of their own, so that no change for clients can part them.
 
-It is among the cluster's settings, where the commands and launchers of earlier versions find it too. Only a
-start of all processes adds it: one that restarts alone must fit those that run.
+It is among the cluster's settings, where commands and launchers find it. Only a start of all processes adds
+it: one that restarts alone must fit those that run.
 """
 
 from __future__ import annotations

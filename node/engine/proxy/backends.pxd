@@ -55,7 +55,7 @@ cdef class Backend(Session):
     cdef void *holder  # borrowed, and only compared: the client whose requests this lane carries
     cdef bint is_wanted  # another client waits for a lane, so the holder must let this one become idle
     cdef readonly bint fences  # the node fences the slots of refused requests, and sends notices (requests/routers.pyx)
-    cdef public bint fences_messages  # after a refusal, it also refuses what may publish. Nodes of 0.10 do not
+    cdef public bint fences_messages  # after a refusal, it also refuses what may publish. Off with a quorum
     cdef public bint fences_transactions  # a refused EXEC fences its slot. Nodes of 0.12 do not
     cdef public bint selects  # its node knows ROUTER-SELECT. Nodes of 0.12 do not
     cdef bytes lead_error  # the first error, or refusal, among the replies that were discarded ahead of one request

@@ -215,7 +215,7 @@ def send_flush_notices(sessions, dict owners not None, long long mark):
     cdef Session session, other
     cdef dict receivers = {}
     for session in sessions:
-        if not _may_be_shared(session) or session.tracking is not None:  # a router of 0.9 would pass it on to a tracking client
+        if not _may_be_shared(session):
             continue
         router = owners.get(session.id, session)
         other = receivers.get(router)

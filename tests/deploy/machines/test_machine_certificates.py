@@ -113,11 +113,11 @@ def test_a_certificate_in_another_encoding_stays_with_its_key(setup):
     assert "no certificate in PEM format" in output
 
 
-def test_only_shared_names_need_the_second_format(setup):
+def test_the_layout_keeps_the_names_and_its_first_format_opens(setup):
     file = Path("cluster/setup.json")
     setup()
     first = json.loads(file.read_text())
-    assert first.keys() == {"zones", "subnet", "nodes", "port", "router_port"}
+    file.write_text(json.dumps({name: first[name] for name in first.keys() - {"format", "tls_names"}}))
     setup("--tls-name", "cache.example")
     assert json.loads(file.read_text()) == first | {"format": 2, "tls_names": ["cache.example"]}
     setup("--tls-name", "")
