@@ -21,7 +21,7 @@ from tests.support.in_process import call, pipeline, start_node
         ((), ["SAVE", "CONFIG SET appendonly no"], True),
     ],
 )
-async def test_a_snapshot_stays_current_unless_save_is_empty(
+async def test_a_stop_saves_unless_save_is_empty(
     nursery, tmp_path, settings, commands, is_current
 ):
     node, address = await start_node(nursery, tmp_path, *settings)
