@@ -23,10 +23,7 @@ RULES: Final = CHART / "parameters.json"
 OLDEST: Final = "1.25.0"  # kustomize cannot detect the Kubernetes version, so target the oldest
 HEADER: Final = "# Generated from deploy/helm/grapevine by `python -m deploy.helm.export`.\n"
 
-_BASE: Final = (
-    "gossip.existingSecret=grapevine-gossip,rbac.create=false,serviceAccount.create=false,"
-    "persistence.size=128Mi"  # kubectl cannot apply another size to an installed StatefulSet
-)
+_BASE: Final = "gossip.existingSecret=grapevine-gossip,rbac.create=false,serviceAccount.create=false"
 _ACCESS: Final = "rbac.create=true,serviceAccount.create=true"
 # The values that make the chart equal to each directory, in addition to _BASE.
 VALUES: Final = {

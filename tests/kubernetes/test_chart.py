@@ -124,12 +124,14 @@ def test_kustomize_and_helm_users_get_the_same_objects(directory: str, tmp_path:
     assert from_overlay == from_chart
 
 
-@pytest.mark.parametrize(("name", "component"), [("grapevine", "node"), ("grapevine-router", "router")])
-def test_installed_statefulsets_can_be_updated(name: str, component: str) -> None:
-    """Kubernetes refuses a change of these fields."""
+@pytest.mark.parametrize(
+    ("name", "component", "size"), [("grapevine", "node", "1Gi"), ("grapevine-router", "router", "128Mi")]
+)
+def test_installed_statefulsets_can_be_updated(name: str, component: str, size: str) -> None:
+    """Kubernetes refuses a change of these fields, so each needs an upgrade step in the changelog."""
     spec = by_name(build(MANIFESTS))[f"StatefulSet/{name}"]["spec"]
     labels = {"app.kubernetes.io/name": "grapevine", "app.kubernetes.io/component": component}
-    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "128Mi"}}}
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}
     assert spec["selector"] == {"matchLabels": labels}
     assert (spec["serviceName"], spec["podManagementPolicy"]) == ("grapevine", "Parallel")
     assert spec["volumeClaimTemplates"] == [{"metadata": {"name": "state"}, "spec": claim}]

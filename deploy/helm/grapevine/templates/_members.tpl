@@ -199,7 +199,7 @@ spec:
         - {name: state, emptyDir: {}}
   volumeClaimTemplates: []
   {{- else }}
-  volumeClaimTemplates: # the member's identity and votes; cached data only with persistence
+  volumeClaimTemplates: # the member's identity and votes; cached data with persistence, or as a shard's last copy
     {{- include "grapevine.claim" $claim | nindent 4 }}
   {{- end }}
 {{- end }}
