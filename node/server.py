@@ -273,6 +273,8 @@ class Node:
         self._leaving = trio.CancelScope()
         self.before_end: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         """Awaited after a stop request, while the process still serves normally."""
+        self.before_last_save: Callable[[], Awaitable[None]] | None = None
+        """Awaited when the shutdown has made its last handover, and can no longer be aborted."""
         self._loading = trio.CancelScope()
 
         watch_config(config, self.engine, self.pump, self._member_hosts)
@@ -687,6 +689,8 @@ class Node:
             return False
         self._waits_to_stop = False
 
+        if self.before_last_save is not None:
+            await self.before_last_save()
         if not await self.persistence.finish():
             self._stay()
             return False

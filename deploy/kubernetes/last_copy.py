@@ -1,13 +1,16 @@
-"""Keeps a terminating pod alive while it has the last copy of its shard.
+"""Keeps the data of a terminating pod that has the last copy of its shard.
 
 With `podManagementPolicy: Parallel`, a rolling update deletes the next pod even if one with a lower number
 is Pending or syncing, and disruption budgets do not apply. So the pod uses its grace period:
 
-    1. It keeps serving until a replica is in sync, and hands the shard over.
-    2. If none comes in time, or the cluster has no replicas, it saves its data to its volume. Without
-       persistence, the next process deletes that snapshot after loading it.
+    1. It keeps serving until a replica is in sync, and hands the shard over. It does not wait if the cluster
+       has no replicas or stops as a whole, or after SHUTDOWN.
+    2. Unless it has seen another member lead the shard, it saves its data to its volume. Without
+       persistence, the next process deletes that snapshot once the shard has a primary again.
 
-It does neither when the whole cluster is being removed, or after SHUTDOWN.
+When all pods terminate at once, a replica can get the shard after its own wait has ended. So step 2 is
+decided last of all, and whoever has led since its wait saves too. Other replicas do not: an empty one waits
+for its primary at the next start, while one with an older snapshot could replace a primary that is late.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from deploy.kubernetes.events import Record
 from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.stateful_set import StatefulSet
 from deploy.operations.stopping import saves_data
+from node.cluster.member_node import ClusterNode
 from node.lifecycle.graceful_shutdown import hand_over
 from node.server import Node
 
@@ -61,12 +65,39 @@ class LastCopy:
         self._replicas, self._grace_s, self._record = replicas, grace_s, record
         self._marker = Path(node.config.text("dir")) / MARKER
         self._unlinked_s = math.inf  # since when this replica has a live primary but no link
+        self._safe_epoch: int | None = None  # in which the data was seen to survive this pod
+        self._has_snapshot = False  # the temporary snapshot holds all that is in memory
+        self._is_saving = False
+        self._files_lock = trio.Lock()
+
+    @property
+    def _cluster(self) -> ClusterNode:
+        assert self._node.cluster is not None
+        return self._node.cluster
+
+    @property
+    def _is_persistent(self) -> bool:
+        return saves_data(self._node.config.shown())
 
     async def run(self) -> None:
-        """Deletes a temporary snapshot once it is loaded."""
-        if await trio.Path(self._marker).exists():
-            await self._node.loaded.wait()
-            await trio.to_thread.run_sync(self._delete_snapshot)
+        """Deletes a temporary snapshot once the shard has a primary. Until then, a crash loses nothing."""
+        if not await trio.to_thread.run_sync(self._marker.exists):
+            return
+
+        self._has_snapshot = True
+        await self._node.loaded.wait()
+        while not self._has_primary():  # noqa: ASYNC110 - the election has no event for this
+            await trio.sleep(POLL_INTERVAL_S)
+        self._has_snapshot = False
+
+        async with self._files_lock:
+            if not self._is_saving:
+                await trio.to_thread.run_sync(self._delete_snapshot)
+
+    def _has_primary(self) -> bool:
+        election = self._cluster.election
+        primary = self._cluster.topology.members.get(election.shard.primary)
+        return election.leads or election.copy.is_spare(primary)
 
     def _delete_snapshot(self) -> None:
         """Deletes the temporary snapshot, which would otherwise bring back old values at a later restart."""
@@ -77,42 +108,60 @@ class LastCopy:
         except OSError as error:
             log.error("cannot delete %s: %s", error.filename, error.strerror)
 
-    @property
-    def _is_persistent(self) -> bool:
-        return saves_data(self._node.config.shown())
+    async def protect(self, terminated_s: float, *, is_removed: bool = False) -> None:
+        """Returns when the pod may stop.
 
-    async def protect(self, terminated_s: float) -> None:
-        """Returns when the pod may stop. `terminated_s`: trio's time at SIGTERM."""
-        if not self._grace_s or await self._pass_on():
+        Args:
+            terminated_s: trio's time at SIGTERM.
+            is_removed: the whole cluster is known to stop.
+        """
+        self._safe_epoch = None
+        if not self._grace_s or await self._pass_on() or is_removed:
             return
+
         # A kustomize patch may have shortened the StatefulSet's grace period alone.
         grace_s = min(self._grace_s, self._stateful_set.grace_s or math.inf)
         with trio.move_on_at(terminated_s + max(grace_s / 2, grace_s - SAVE_S)) as limit:
-            if await self._stateful_set.is_stopped():
-                return
-            if self._expects_copies():
+            if self._expects_copies() and not await self._stateful_set.is_stopped():
                 await self._removal.interrupts(partial(self._wait, limit.deadline))
-                return
+
+    async def save(self) -> None:
+        """Requests a temporary snapshot if this may be the last copy. Call it after the last handover."""
         persistence = self._node.persistence
-        if persistence.shutdown_requested or self._is_persistent or not persistence.has_file:
+        is_decided = self._is_persistent or persistence.must_save or persistence.discards
+        if not self._grace_s or is_decided or not persistence.has_file or not self._may_be_last():
             return
+
         text = "Stops with the last copy of its shard, and saves it to its volume if there is room"
         log.warning("this pod has the last copy of its shard: saving it to the volume")
         self._record("LastCopySaved", text)
+
+        self._is_saving = True
         try:
-            await trio.to_thread.run_sync(self._mark)
+            async with self._files_lock:
+                await trio.to_thread.run_sync(self._mark)
         except OSError as error:
             log.error("cannot write %s, so the data is lost: %s", self._marker, error.strerror)
         else:
-            self._node.persistence.save_at_end()
+            persistence.save_at_end()
+
+    def _may_be_last(self) -> bool:
+        cluster = self._cluster
+        election = cluster.election
+        if not self._node.loaded.is_set() or not cluster.topology.ranges_of(election.shard.id):
+            return False
+
+        # The vote for a successor may have been won, although the news has not come.
+        if self._safe_epoch is None or election.leads or election.shard.successor == cluster.id:
+            return True
+        return any(each.won and each.new_epoch > self._safe_epoch for each in election.failover_records)
 
     def _mark(self) -> None:
         self._marker.touch()
         self._node.files.sync_directory(self._marker.parent)
 
     def _expects_copies(self) -> bool:
-        cluster = self._node.cluster
-        assert cluster is not None
+        cluster = self._cluster
         wish = cluster.topology.wish
         return not cluster.election.leads or (wish.shape.replicas if wish else self._replicas) > 0
 
@@ -126,23 +175,34 @@ class LastCopy:
             nursery.cancel_scope.cancel()
 
     async def _pass_on(self) -> bool:
-        """Hands the shard over if that is possible. Returns whether the data survives this pod."""
-        node, cluster = self._node, self._node.cluster
-        assert cluster is not None
-        if node.persistence.shutdown_requested or not node.loaded.is_set():
+        """Hands the shard over if that is possible. Returns whether there is no more to wait for."""
+        cluster, persistence = self._cluster, self._node.persistence
+        if not self._node.loaded.is_set():
             return True
-        if cluster.election.leads and self._has_successor():
+
+        if cluster.election.leads and self._has_successor() and not persistence.shutdown_requested:
             await hand_over(cluster.shard_role)
             if cluster.election.leads:
                 await trio.sleep(RETRY_S)
+
+        if self._is_safe():
+            self._safe_epoch = cluster.election.shard.epoch
+            return True
+        return persistence.shutdown_requested
+
+    def _is_safe(self) -> bool:
+        """Whether the data survives this pod."""
+        node, cluster = self._node, self._cluster
         shard, topology = cluster.election.shard, cluster.topology
         if not topology.ranges_of(shard.id):
             return True
         if cluster.election.leads or shard.successor == cluster.id:
             return False
+
         info = {name: str(value) for name, value in node.info_sections["replication"]()}
-        if info.get("grapevine_data_complete") != "1" or has_link(info):
+        if self._has_snapshot or info.get("grapevine_data_complete") != "1" or has_link(info):
             return True
+
         # Its primary may have died a moment ago, and then this replica is about to be elected.
         primary = topology.members.get(shard.primary)
         alive = primary is not None and primary.status == "alive" and cluster.health.reaches_majority
@@ -151,8 +211,7 @@ class LastCopy:
         return trio.current_time() - self._unlinked_s >= UNLINKED_S
 
     def _has_successor(self) -> bool:
-        cluster = self._node.cluster
-        assert cluster is not None
+        cluster = self._cluster
         members = cluster.topology.members
         others = set(cluster.election.shard.in_sync) - {cluster.id}
         return any(name in members and members[name].usable and members[name].promotable for name in others)

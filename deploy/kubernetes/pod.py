@@ -330,6 +330,7 @@ async def _find_part(
             removal = Removal(pod_shape.stateful_set, nodes[0])
             last_copy = LastCopy(process, pod_shape.stateful_set, removal, shape.replicas, _grace_s(), record)
             process.before_end = partial(_before_end, pod_shape, last_copy, removal)
+            process.before_last_save = last_copy.save
 
             nursery.start_soon(removal.find_service)
             nursery.start_soon(last_copy.run)
@@ -360,8 +361,8 @@ def _grace_s() -> int:
 async def _before_end(pod_shape: PodShape, last_copy: LastCopy, removal: Removal) -> None:
     terminated_s = trio.current_time()
     is_removed = await removal.interrupts(pod_shape.before_end, pod_shape.others_stop)
-    if not is_removed and not pod_shape.left:
-        await last_copy.protect(terminated_s)
+    if not pod_shape.left:
+        await last_copy.protect(terminated_s, is_removed=is_removed)
 
 
 async def _is_scaled_away(account: ServiceAccount | None) -> bool:

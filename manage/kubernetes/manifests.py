@@ -68,7 +68,8 @@ def objects_of(
     settings = by_name["ConfigMap", NAME]["data"]
     settings |= {"SHARDS": str(plan.shards), "REPLICAS": str(plan.replicas)}
     settings["MAXMEMORY"] = config.parameters["maxmemory"]
-    settings[GRACE_VARIABLE] = "0"  # these pods cannot read their StatefulSet, and would delay its deletion
+    # These pods cannot read their StatefulSet, and would delay its deletion. Their volumes hold no last copy.
+    settings[GRACE_VARIABLE] = "0"
     settings["MEMCACHED_NODES"] = " ".join(str(plan.client_address_of(port)) for port in plan.node_ports)
     settings[CONFIGURATION] += _configuration(config)
     data = {name: base64.b64encode(content).decode() for name, content in secrets.items()}

@@ -137,12 +137,26 @@ def test_what_is_missing_is_said_and_then_mended(namespace: Namespace) -> None:
     namespace.wait_ready()
 
 
-def test_everything_can_be_deleted(namespace: Namespace) -> None:
+def test_everything_can_be_deleted_and_the_volumes_keep_the_data(namespace: Namespace) -> None:
     namespace.make_secret()
     overlay = namespace.overlay(MANIFESTS / "scaling")
-    namespace.kubectl("apply", "-k", str(overlay))
-    namespace.wait_ready()
-    namespace.kubectl("delete", "-k", str(overlay), within_s=120)
-    wait_until(lambda: not namespace.pods(), "no pods", within_s=60, describe=namespace.troubles)
+
+    def install() -> None:
+        namespace.kubectl("apply", "-k", str(overlay))
+        namespace.wait_ready()
+
+    def uninstall() -> None:
+        namespace.kubectl("delete", "-k", str(overlay), within_s=120)
+        wait_until(lambda: not namespace.pods(), "no pods", within_s=60, describe=namespace.troubles)
+
+    install()
+    namespace.start_client()
+    whole = namespace.keys(*CLIENT)
+    uninstall()
+
+    install()
+    assert whole()
+
+    uninstall()
     namespace.kubectl("delete", "pvc", "-l", "app.kubernetes.io/name=grapevine")
     assert namespace.kubectl("get", "pvc", "-o", "name") == ""

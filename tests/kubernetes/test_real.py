@@ -86,3 +86,16 @@ def test_kubectl_scale_makes_shards_and_takes_them_away(cluster: Namespace) -> N
         wait_until(lambda shards=shards: has_shape(cluster, shards), within_s=180, describe=cluster.troubles)
         cluster.wait_ready()
         assert whole()
+
+
+def test_the_data_outlives_a_scale_to_zero(cluster: Namespace) -> None:
+    def has_only_routers() -> bool:
+        return all("router" in name for name in cluster.pods())
+
+    whole = cluster.keys(*CLIENT)
+    cluster.kubectl("scale", "statefulset/grapevine", "--replicas=0")
+    wait_until(has_only_routers, "the nodes' end", within_s=90, describe=cluster.troubles)
+
+    cluster.kubectl("scale", "statefulset/grapevine", "--replicas=6")
+    cluster.wait_ready()
+    assert whole()
