@@ -190,6 +190,15 @@ def test_an_upgrade_stops_the_backups_only_on_request(release, backups):
     assert "grapevine:next" in release.render("image.tag=next")
 
 
+def test_an_upgrade_stops_the_persistence_only_on_request(release):
+    release.apply("persistence.enabled=true")
+    with pytest.raises(HelmError, match="would stop the persistence"):
+        release.render("image.tag=next")
+
+    assert "--set=save=" not in release.apply("persistence.enabled=false")
+    assert "grapevine:next" in release.render("image.tag=next")
+
+
 def test_persistence_cannot_begin_on_volumes_without_room(release):
     release.apply("shards=1")
     release.orphan_pods(claims="128Mi")

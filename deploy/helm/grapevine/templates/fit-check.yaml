@@ -30,7 +30,7 @@ hook of the revision that it returns to, which cannot know what comes later.
 ---
 apiVersion: v1
 kind: Pod
-{{- /* The network policy admits the component `test`, also the policy of an older chart. */}}
+{{- /* The network policy admits the component `test`. */}}
 {{ include "grapevine.metadata" (dict "root" $ "suffix" (print "-fit-" .) "component" "test" "annotations" $hook) }}
 spec:
   restartPolicy: Never

@@ -3,21 +3,26 @@
 {{- $name := include "grapevine.fullname" . }}
 {{- $space := .Release.Namespace }}
 {{- $size := include "grapevine.volumeSize" . }}
+{{- $nodes := include "grapevine.installedNodes" . | fromJson }}
+{{- $wasOnDisk := and $nodes ((first $nodes.spec.template.spec.containers).args | join " " | contains "--set=save=") }}
 
 {{- /* First of all, because forgotten values also change the volumes, and nobody should delete a StatefulSet for that. */}}
-{{- if include "grapevine.installedNodes" . | fromJson }}
+{{- if $nodes }}
 {{- $wanted := include "grapevine.fixed" . }}
 {{- $installed := lookup "v1" "ConfigMap" $space $name | dig "metadata" "annotations" "grapevine/fixed" $wanted }}
 {{- if ne $installed $wanted }}
 {{- fail (printf "a running release cannot change from (%s) to (%s): repeat its values, or install a second release and migrate the data" $installed $wanted) }}
 {{- end }}
 
-{{- /* Nobody would notice that the backups have stopped, until one is needed. */}}
+{{- /* Nobody would notice that the backups or snapshots have stopped, until one is needed. */}}
 {{- $installedConf := lookup "v1" "ConfigMap" $space $name | dig "data" "grapevine.conf" "" }}
 {{- $hasBackups := regexMatch "(?m)^snapshot-target +.?s3://" $installedConf }}
 {{- $isDecided := or (kindIs "string" .Values.backups.target) (hasKey .Values.config "snapshot-target") }}
 {{- if and $hasBackups (not $isDecided) }}
 {{- fail "this upgrade would stop the backups: repeat the release's values (helm get values), or turn them off with --set backups.target=" }}
+{{- end }}
+{{- if and $wasOnDisk (not $layout.onDisk) (not (kindIs "bool" .Values.persistence.enabled)) }}
+{{- fail "this upgrade would stop the persistence: repeat the release's values (helm get values), or turn it off with --set persistence.enabled=false" }}
 {{- end }}
 {{- end }}
 
@@ -42,11 +47,9 @@
 {{- end }}
 {{- end }}
 
-{{- $nodes := include "grapevine.installedNodes" . | fromJson }}
 {{- $settings := (lookup "v1" "ConfigMap" $space $name).data }}
 {{- if and $layout.onDisk $nodes $settings }}
 {{- $maxmemory := include "grapevine.maxmemoryBytes" . | int64 }}
-{{- $wasOnDisk := (first $nodes.spec.template.spec.containers).args | join " " | contains "--set=save=" }}
 {{- $grows := or (not $wasOnDisk) (gt $maxmemory (include "grapevine.installedMaxmemoryBytes" (list $nodes $settings) | int64)) }}
 {{- /* Twice maxmemory, or less if the user says so, but room for one snapshot. */}}
 {{- $bytes := include "grapevine.bytes" $size | int64 }}
