@@ -15,7 +15,8 @@ from typing import Final
 import trio
 from trio.lowlevel import Abort, RunVar, Task, current_task, reschedule, wait_task_rescheduled
 
-SPREAD_S: Final = 0.005
+REST_S: Final = 0.003  # in which the requests that have waited for one task get their replies
+LATE_S_MAX: Final = 0.02
 
 
 class Alarm:
@@ -39,7 +40,7 @@ class Alarm:
             reschedule(task)
 
     async def sleep(self, duration_ms: int) -> None:
-        """Returns after `duration_ms` or a `ring`. A checkpoint."""
+        """Returns after `duration_ms` and up to LATE_S_MAX more, or after a `ring`. A checkpoint."""
         clock = _CLOCK.get()
         if self._rung or duration_ms <= 0:
             await trio.lowlevel.checkpoint()
@@ -70,25 +71,26 @@ class AlarmClock:
 
     def __init__(self) -> None:
         self.due_s: dict[Alarm, float] = {}
-        self._has_rung = False  # in the last call of `ring_due`
+        self._rung_s = -math.inf
 
     def seconds_to_next(self) -> float:
-        return min(self.due_s.values(), default=math.inf) - trio.current_time()
+        return self._turn_s(min(self.due_s.values(), default=math.inf)) - trio.current_time()
 
     def ring_due(self) -> None:
-        """Rings the alarms that are due, but spreads them over several calls for up to SPREAD_S.
-
-        Timers share their beats (timer_alignment.py), and their tasks together would make one long pause for
-        the clients. Trio runs the tasks of a pass in any order, so the call after a ring passes too.
-        """
+        """Rings the alarms whose turn has come."""
         now_s = trio.current_time()
-        may_ring = not self._has_rung
-        self._has_rung = False
         for alarm, due_s in self.due_s.items():
-            if due_s <= (now_s if may_ring else now_s - SPREAD_S) and alarm.is_sleeping:
+            if alarm.is_sleeping and self._turn_s(due_s) <= now_s:
                 alarm.ring()
-                may_ring = False
-                self._has_rung = True
+                self._rung_s = now_s
+
+    def _turn_s(self, due_s: float) -> float:
+        """When an alarm rings: after a rest from the last one, and from gossip, which has the beat itself.
+
+        Timers share their beats (timer_alignment.py), and their tasks in a row would make one long pause for
+        the clients.
+        """
+        return min(max(due_s, self._rung_s) + REST_S, due_s + LATE_S_MAX)
 
 
 _CLOCK: RunVar[AlarmClock | None] = RunVar("alarm clock", default=None)

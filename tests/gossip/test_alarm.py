@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from gossip.alarm import SPREAD_S, Alarm, alarm_clock
+from gossip.alarm import LATE_S_MAX, REST_S, Alarm, alarm_clock
 
 
 async def ring_alarms(task_status: trio.TaskStatus[None]) -> None:
@@ -32,8 +32,8 @@ async def test_a_sleep_ends_in_time_when_rung_and_when_cancelled(
     assert trio.current_time() == 0
     with trio.move_on_after(2):
         await alarm.sleep(3_000)
-    await alarm.sleep(5_000)
-    assert trio.current_time() == 7
+    await alarm.sleep(4_500)
+    assert trio.current_time() == (7 if with_loop else 6.5)
 
 
 async def test_nobody_sleeps_for_ever_when_the_loop_ends(autojump_clock: MockClock) -> None:
@@ -54,7 +54,8 @@ async def test_alarms_of_one_beat_ring_apart_unless_they_are_late(
         await Alarm().sleep(1_000)
         woken.append(True)
 
-    async def count_after_call() -> int:
+    async def count_after(seconds: float) -> int:
+        mock_clock.jump(seconds)
         clock.ring_due()
         await wait_all_tasks_blocked()
         return len(woken)
@@ -64,7 +65,7 @@ async def test_alarms_of_one_beat_ring_apart_unless_they_are_late(
             nursery.start_soon(sleep)
         await wait_all_tasks_blocked()
 
-        mock_clock.jump(1)
-        assert [await count_after_call() for _ in range(3)] == [1, 1, 2]
-        mock_clock.jump(2 * SPREAD_S)
-        assert await count_after_call() == 5
+        assert await count_after(1) == 0
+        assert clock.seconds_to_next() == pytest.approx(REST_S)
+        assert [await count_after(0.6 * REST_S) for _ in range(4)] == [0, 1, 1, 2]
+        assert await count_after(LATE_S_MAX) == 5
