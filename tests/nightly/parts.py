@@ -26,15 +26,19 @@ TIMED = "alone or failure_detection"
 IN_THE_GATE = Pytest("gate", "test", f"gate or not (extended or long or {TIMED})")  # what .ci/run runs
 
 _DOCUMENTS_AND_CI = ("docs", "*.md", ".ci", ".github")
-_RECIPES = ("README.md", "docs/start", "docs/operate")  # tests run their commands word for word
+# Tests run the commands of these pages word for word.
+_RECIPES = ("README.md", "docs/start", "docs/operate", "docs/reference/drop-in.md")
 
 # The folders whose change makes a part outside the core due.
 _DATA = ("node/engine", "node/commands", "node/replication", "node/persistence")
 _SERVING = ("router", "node/commands", "node/cluster", "node/engine/proxy")
 _OPERATING = ("deploy/local", "deploy/operations", "deploy/backups", "node/slots", "node/backups")
-_PODS = ("deploy/kubernetes", "deploy/helm", "deploy/Containerfile", "manage/kubernetes")
-_BUILD = ("engine_build", "setup.py", "pyproject.toml", "constraints.txt", "Makefile", "deploy/prepare.sh")
-_CLUSTER = ("node", "router", "gossip", *_OPERATING)
+_MACHINES = ("deploy/machines", "deploy/apply", "deploy/*.service")
+_IMAGE = ("deploy/Containerfile", "deploy/entrypoint.sh", "deploy/packaging/image.sh", ".dockerignore")
+_PODS = ("deploy/kubernetes", "deploy/helm", "manage/kubernetes", *_IMAGE)
+_PACKAGE = ("deploy/packaging", "MANIFEST.in", "grapevine.py", "pytest_grapevine.py", "pyproject.toml")
+_BUILD = ("engine_build", "setup.py", "constraints.txt", "Makefile", "deploy/prepare.sh", *_PACKAGE)
+_CLUSTER = ("node", "router", "gossip", "client", "deploy/commands", *_OPERATING)
 
 # pytest finds these files only by their names.
 _API_SEQUENCES = "tests/manage/sequences/long_runs.py"
@@ -137,7 +141,11 @@ def _long_tests() -> list[Part]:
     return [
         *_shares(replace(room("cluster", _CLUSTER), name="long"), count=3, minutes=20),
         _part(
-            "long-4", 15, room("node", ("node",), "tests/node", "tests/kernels"), room("gossip", ("gossip",))
+            "long-4",
+            15,
+            room("node", ("node",), "tests/node", "tests/kernels"),
+            room("router", _SERVING),
+            room("gossip", ("gossip",)),
         ),
         _part(
             "long-5",
@@ -232,7 +240,7 @@ def _surroundings() -> list[Part]:
     )
 
     return [
-        *_due_with(("deploy/machines",), *(_part(step.name, 20, step) for step in machines)),
+        *_due_with(_MACHINES, *(_part(step.name, 20, step) for step in machines)),
         *_due_with(("console",), console),
         *_due_with(("manage", "examples"), clients),
     ]
@@ -246,7 +254,9 @@ def _frameworks() -> list[Part]:
     ]
     hiccups = [
         Command(
-            f"hiccups-{group}", make("frameworks", "hiccups", "--kinds", group), reads=("tests/frameworks",)
+            f"hiccups-{group}",
+            make("frameworks", "hiccups", "--kinds", group),
+            reads=("tests/frameworks", "chaos/hiccups"),
         )
         for group in ("short", "outages", "long", "machines")
     ]
@@ -257,8 +267,9 @@ def _frameworks() -> list[Part]:
 def _other_systems() -> list[Part]:
     """Each may have to compile the engine."""
     readme = ("tests/systems/test_readme.py",)
+    pages = ("README.md", "docs/start/install.md")
     debians = [
-        _part(name, 20, Pytest(name, "systems", "systems", readme, keyword=name, reads=("README.md",)))
+        _part(name, 20, Pytest(name, "systems", "systems", readme, keyword=name, reads=pages))
         for name in ("debian-12", "debian-13")
     ]
     arm64 = Pytest("arm64", "arm64", "systems", ("tests/systems/test_arm64.py",))
@@ -294,7 +305,8 @@ def _interruptions(seed: int) -> list[Part]:
     groups: dict[str, list[Step]] = {operation: [] for operation in OPERATIONS}
     for at, walk in enumerate(WALKS):
         operation, fault = walk.split("/")
-        groups[operation].append(Command(f"walk-{operation}-{fault}", f"{lifecycle} {walk}:{at}"))
+        step = Command(f"walk-{operation}-{fault}", f"{lifecycle} {walk}:{at}", reads=("chaos/lifecycle",))
+        groups[operation].append(step)
 
     patient = ("-n0", "-o", "faulthandler_timeout=3600")
     groups["enable-cluster"] = [

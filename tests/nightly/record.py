@@ -3,7 +3,7 @@
 import hashlib
 import json
 import subprocess
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from tests.nightly.steps import Part, Step
@@ -28,13 +28,14 @@ class Entry:
     Attributes:
         code: a digest of its folders and of what it reads. With another, it begins afresh.
         release: the number of versions in the changelog when it began.
+        commits: those of all tries, because a later try leaves out the test files that have passed.
         tests: a digest of its tests. With another, only the changed test files run again.
     """
 
     line: str
     code: str
     release: int
-    commit: str = ""
+    commits: list[str] = field(default_factory=list)
     tests: str = ""
     verdict: str = "not run"
     took_s: float = 0
@@ -74,7 +75,7 @@ class Record:
             entry = Entry(step.line, self._code(step), self._release())
 
         entry.verdict = "begun"
-        entry.commit = describe_commit(self._root)
+        entry.commits.append(describe_commit(self._root))
         entry.tests = self._digest(step.tests)
         self._write(step, entry)
 
@@ -96,7 +97,7 @@ class Record:
         row = f"{part.name:20}{'core' if part.is_core else '':5}{part.minutes:3} min  {state}"
 
         if entries := [*filter(None, map(self._read, part.steps))]:
-            commits = ", ".join(dict.fromkeys(entry.commit for entry in entries))
+            commits = ", ".join(dict.fromkeys(commit for entry in entries for commit in entry.commits))
             row += f"; took {sum(entry.took_s for entry in entries):.0f} s at {commits}"
         if failures := sum(entry.failures for entry in entries):
             row += f"; failed tries: {failures}"
