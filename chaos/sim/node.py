@@ -322,6 +322,7 @@ class Node:
             work_us=lambda: 0,
         )
         self.follow.cluster_id = lambda: process.cluster.prefix
+
         self.info_sections = {
             "replication": lambda: report.info_fields(self.replication, process.now_ms()),
             "cluster": lambda: (

@@ -59,7 +59,7 @@ def _side_of(fields: dict[str, Any]) -> Side:
 
 
 async def _carry_out(order: dict[str, Any]) -> list[str]:
-    """Returns warnings. It prints nothing, because nobody may be left to read it."""
+    """Returns warnings. It prints nothing, because its caller may have lost the connection."""
     source = _side_of(order["source"])
     if order["switch"] is None:
         return await _stop(await survey(source, ascend=False))

@@ -21,9 +21,7 @@ from tests.support.in_process import call, pipeline, start_node
         ((), ["SAVE", "CONFIG SET appendonly no"], True),
     ],
 )
-async def test_a_stop_saves_unless_save_is_empty(
-    nursery, tmp_path, settings, commands, is_current
-):
+async def test_a_stop_saves_unless_save_is_empty(nursery, tmp_path, settings, commands, is_current):
     node, address = await start_node(nursery, tmp_path, *settings)
     await pipeline(address, "SET price old", *commands)
     assert await finds_data_again(address) == is_current
