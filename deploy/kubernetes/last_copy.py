@@ -81,7 +81,7 @@ class LastCopy:
 
     async def run(self) -> None:
         """Deletes a temporary snapshot once the shard has a primary. Until then, a crash loses nothing."""
-        if not await trio.to_thread.run_sync(self._marker.exists):
+        if not await trio.to_thread.run_sync(self._finds_temporary_snapshot):
             return
 
         self._has_snapshot = True
@@ -93,6 +93,12 @@ class LastCopy:
         async with self._files_lock:
             if not self._is_saving:
                 await trio.to_thread.run_sync(self._delete_snapshot)
+
+    def _finds_temporary_snapshot(self) -> bool:
+        """Without persistence each snapshot is temporary, also that of a BGSAVE: nothing keeps it current."""
+        persistence = self._node.persistence
+        is_left_over = not self._is_persistent and persistence.has_file and persistence.path.exists()
+        return is_left_over or self._marker.exists()
 
     def _has_primary(self) -> bool:
         election = self._cluster.election
@@ -116,7 +122,11 @@ class LastCopy:
             is_removed: the whole cluster is known to stop.
         """
         self._safe_epoch = None
-        if not self._grace_s or await self._pass_on() or is_removed:
+        if not self._grace_s:
+            return
+
+        is_done = await self._pass_on()
+        if is_done or is_removed:
             return
 
         # A kustomize patch may have shortened the StatefulSet's grace period alone.
@@ -125,11 +135,12 @@ class LastCopy:
             if self._expects_copies() and not await self._stateful_set.is_stopped():
                 await self._removal.interrupts(partial(self._wait, limit.deadline))
 
-    async def save(self) -> None:
+    async def request_snapshot(self) -> None:
         """Requests a temporary snapshot if this may be the last copy. Call it after the last handover."""
         persistence = self._node.persistence
         is_decided = self._is_persistent or persistence.must_save or persistence.discards
-        if not self._grace_s or is_decided or not persistence.has_file or not self._may_be_last():
+        may_save = self._grace_s > 0 and persistence.has_file and not is_decided
+        if not may_save or not self._may_be_last():
             return
 
         text = "Stops with the last copy of its shard, and saves it to its volume if there is room"
@@ -152,8 +163,10 @@ class LastCopy:
             return False
 
         # The vote for a successor may have been won, although the news has not come.
-        if self._safe_epoch is None or election.leads or election.shard.successor == cluster.id:
+        if election.leads or election.shard.successor == cluster.id:
             return True
+        if self._safe_epoch is None:  # as after SHUTDOWN, which hands over by itself
+            return not self._has_primary()
         return any(each.won and each.new_epoch > self._safe_epoch for each in election.failover_records)
 
     def _mark(self) -> None:

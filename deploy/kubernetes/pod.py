@@ -138,22 +138,12 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         options.port = given.integer("port") if options.port is None else options.port
         options.dir = options.dir or given.text("dir")
         set_log_format(given.text("log-format"))
-        if not given.text("machine"):  # a pod's address says nothing about its machine
-            machine = os.environ.get("GRAPEVINE_MACHINE") or options.zone_of_node or UNKNOWN_MACHINE
-            options.set.append(f"machine={machine}")
-        if options.zone_of_node:
-            options.set.append(f"zone={trio.run(zone_of_node, options.zone_of_node)}")
-        if options.password_file and (password := _read(options.password_file)):
-            options.set += [f"requirepass={password}", *_member_login(options.password_file, password, given)]
-        elif options.password_file and options.password_file.exists():
-            log.warning("%s is empty, so it sets no password: check its Secret", options.password_file)
+
+        options.set += _own_settings(options, given)
         tls = _tls_settings(options.tls_dir, options.port, options.kind) if options.tls_dir else ()
         has_names = _clients_use_names(given, options, nodes[0], has_tls=bool(tls))
         options.set = [*tls, *([f"{PREFERRED}=hostname"] if tls or has_names else []), *options.set]
-        if "save" not in given.given:  # the volume has no room for a new snapshot beside an old one
-            options.set.append("save=")
-        if options.encryption_key_file and options.encryption_key_file.exists():
-            options.set.append(f"encryption-key-file={options.encryption_key_file}")
+
         is_node, fixed = options.kind == "node", "maxmemory" in given.on_command_line
         percent = options.memory_percent
         memory = MemoryLimit(percent) if is_node and percent is not None else None
@@ -174,6 +164,26 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         print(f"grapevine pod: {error}", file=sys.stderr)
         return 1
     return process.exit_status if isinstance(process, Node) else 0
+
+
+def _own_settings(options: argparse.Namespace, given: Config) -> list[str]:
+    """What the pod's place and its Secrets add to the user's settings."""
+    settings = []
+    if not given.text("machine"):  # a pod's address says nothing about its machine
+        machine = os.environ.get("GRAPEVINE_MACHINE") or options.zone_of_node or UNKNOWN_MACHINE
+        settings.append(f"machine={machine}")
+    if options.zone_of_node:
+        settings.append(f"zone={trio.run(zone_of_node, options.zone_of_node)}")
+    if "save" not in given.given:  # the volume has no room for a new snapshot beside an old one
+        settings.append("save=")
+
+    if options.password_file and (password := _read(options.password_file)):
+        settings += [f"requirepass={password}", *_member_login(options.password_file, password, given)]
+    elif options.password_file and options.password_file.exists():
+        log.warning("%s is empty, so it sets no password: check its Secret", options.password_file)
+    if options.encryption_key_file and options.encryption_key_file.exists():
+        settings.append(f"encryption-key-file={options.encryption_key_file}")
+    return settings
 
 
 def _member_login(password_file: Path, password: str, given: Config) -> list[str]:
@@ -330,7 +340,7 @@ async def _find_part(
             removal = Removal(pod_shape.stateful_set, nodes[0])
             last_copy = LastCopy(process, pod_shape.stateful_set, removal, shape.replicas, _grace_s(), record)
             process.before_end = partial(_before_end, pod_shape, last_copy, removal)
-            process.before_last_save = last_copy.save
+            process.before_last_save = partial(_before_last_save, pod_shape, last_copy)
 
             nursery.start_soon(removal.find_service)
             nursery.start_soon(last_copy.run)
@@ -363,6 +373,11 @@ async def _before_end(pod_shape: PodShape, last_copy: LastCopy, removal: Removal
     is_removed = await removal.interrupts(pod_shape.before_end, pod_shape.others_stop)
     if not pod_shape.left:
         await last_copy.protect(terminated_s, is_removed=is_removed)
+
+
+async def _before_last_save(pod_shape: PodShape, last_copy: LastCopy) -> None:
+    if not pod_shape.left:
+        await last_copy.request_snapshot()
 
 
 async def _is_scaled_away(account: ServiceAccount | None) -> bool:

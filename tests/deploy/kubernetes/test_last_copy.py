@@ -57,7 +57,7 @@ def test_a_shard_survives_a_stop_of_all_its_pods(tmp_path):
     def snapshots():
         return list(tmp_path.glob("*/dump.rdb"))
 
-    with LoopbackPods(tmp_path, 1, "save=") as pods:
+    with LoopbackPods(tmp_path, 1) as pods:
         primary = start()
         for stop in ("the primary first", "the replica first", "SHUTDOWN"):
             pods.wait(partial(pods.call, primary, "SET", "key", stop), "a write")
@@ -76,7 +76,7 @@ def test_a_shard_survives_a_stop_of_all_its_pods(tmp_path):
 
 @pytest.mark.extended
 def test_the_snapshot_outlasts_a_crash_and_a_stop_before_the_shard_is_back(tmp_path):
-    with LoopbackPods(tmp_path, 2, "save=", "shutdown-timeout=1") as pods:
+    with LoopbackPods(tmp_path, 2, "shutdown-timeout=1") as pods:
         for number in range(3):
             pods.start(number, grace_s=2)
         primary = pods.wait_in_sync()
@@ -244,7 +244,7 @@ async def test_when_a_pod_stops(tmp_path, autojump_clock, guard_of, at_first, af
         await guard.protect(terminated_s, is_removed=world.is_removed)
         stopped_s = trio.current_time() - terminated_s
         nursery.cancel_scope.cancel()
-    await guard.save()
+    await guard.request_snapshot()
 
     assert stops_s - 2 <= stopped_s <= stops_s + 4
     assert world.save_at_end.called == (tmp_path / MARKER).exists() == saves
@@ -272,7 +272,7 @@ async def test_a_replica_that_gets_the_shard_while_it_stops_saves(
     await guard.protect(trio.current_time())
 
     vars(world).update(after_its_wait)
-    await guard.save()
+    await guard.request_snapshot()
     assert world.save_at_end.called == (tmp_path / MARKER).exists() == saves
 
 
@@ -300,6 +300,24 @@ async def test_the_snapshot_stays_until_the_shard_has_a_primary(
     assert [each.exists() for each in files] == [stays, stays]
 
 
+@pytest.mark.parametrize(("settings", "stays"), [([], False), (["save=60 1"], True)])
+async def test_without_persistence_a_snapshot_is_loaded_only_once(tmp_path, guard_of, settings, stays):
+    world = World(tmp_path, settings=settings)
+    world.path.touch()
+    await (await guard_of(world)).run()
+    assert world.path.exists() == stays
+
+
+@pytest.mark.parametrize(("offsets", "saves"), [({"b": 7}, False), ({}, True)])
+async def test_a_replica_that_stops_at_once_saves_only_if_its_primary_lacks_the_data(
+    tmp_path, guard_of, offsets, saves
+):
+    world = World(tmp_path, **REPLICA, offsets=offsets)
+    world.copy.found("s", 1, 7)
+    await (await guard_of(world)).request_snapshot()
+    assert world.save_at_end.called == saves
+
+
 async def test_a_new_snapshot_is_not_deleted_in_place_of_the_old_one(tmp_path, autojump_clock, guard_of):
     world = World(tmp_path, **REPLICA)
     world.copy.found("s", 1, 7)
@@ -310,7 +328,7 @@ async def test_a_new_snapshot_is_not_deleted_in_place_of_the_old_one(tmp_path, a
         nursery.start_soon(guard.run)
         await wait_all_tasks_blocked()
         world.primary = "a"
-        await guard.save()
+        await guard.request_snapshot()
         world.path.touch()
     assert world.path.exists()
     assert (tmp_path / MARKER).exists()
