@@ -21,7 +21,8 @@ from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 
 CLUSTER: Final = "cluster-enabled"
 RESERVED: Final = "reserved-memory-percent"
-AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru"}
+NO_SNAPSHOTS: Final = {"save": ""}  # ElastiCache's nodes keep no data on disk
+AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru", **NO_SNAPSHOTS}
 # The manager sets these for each process, or equally for all groups.
 _OWN: Final = frozenset({
     "zone", "machine",
