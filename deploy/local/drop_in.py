@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from deploy.local.plan import MEMCACHED, PROXY_PORT, ClusterKind, PlanError
 from deploy.local.shared_settings import OF_DROP_IN, by_key, is_drop_in
 from deploy.local.wanted_cluster import NO_ROUTER, UpOptions
+from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.config.redis_defaults import DEFAULTS
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ PRESET: Final = {
     **OF_DROP_IN,
     PROXY_PORT: "0",
     "spread-databases": "none",
+    "save": DEFAULT_SAVE_RULES,  # 0.12 has another default, and may get this cluster back
     "maxmemory-policy": DEFAULTS["redis"]["maxmemory-policy"],
 }
 

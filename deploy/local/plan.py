@@ -108,7 +108,7 @@ class ClusterKind(Enum):
 
     @property
     def defaults(self) -> tuple[str, ...]:
-        """Settings for all its processes, which the user's override. memcached keeps nothing on disk."""
+        """Where its nodes' defaults differ from those of the parameters. memcached keeps nothing on disk."""
         return ("save=",) if self.is_memcached else ()
 
 
@@ -497,8 +497,6 @@ def check_router_count(count: int) -> None:
 
 def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
     """What the kind of cluster asks of this process. The user's settings override it."""
-    yield from plan.kind.defaults
-
     door = "memcached-tls-port" if plan.memcached_tls else "memcached-port"
     if plan.kind is ClusterKind.MEMCACHED:
         yield f"{door}={plan.client_address_of(process.port).port}"
@@ -508,6 +506,7 @@ def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
         if plan.kind is ClusterKind.THREADS:  # a dead node must not stop the rest of the cache
             yield f"maxmemory={MEMCACHED_BYTES // plan.shards}"
             yield "cluster-require-full-coverage=no"
+            yield from plan.kind.defaults  # only a node with a memcached port has them by itself
     elif plan.endpoints is not None:
         for name, port in zip(ENDPOINT_PARAMETERS, plan.endpoints.ports(), strict=True):
             yield f"{name}={port}"

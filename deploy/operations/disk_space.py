@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 from collections import defaultdict
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
+from client.settings import settings_at
 from client.text import many
 from client.units import size
 from deploy.backups.dump_at_stop import files_of
@@ -104,9 +106,13 @@ def save_bytes(directory: Path, config: Config) -> int:
     )
 
 
-async def check_disk(plan: ClusterPlan, nodes: Mapping[ProcessPlan, NodeView], *, force: bool) -> str:
+async def check_disk(
+    plan: ClusterPlan, nodes: Mapping[ProcessPlan, NodeView], then: Config, *, force: bool
+) -> str:
     """Before a rolling restart, in which each node saves. Returns a warning if `force` accepts a shortage.
 
+    Args:
+        then: the configuration of the next processes, which may save although the present ones do not.
     Raises:
         Failed: a node's snapshot does not fit. It would stay, and as a primary refuse writes from then on.
         OSError: a directory cannot be read.
@@ -114,6 +120,8 @@ async def check_disk(plan: ClusterPlan, nodes: Mapping[ProcessPlan, NodeView], *
     linked_bytes: dict[int, list[int]] = {}  # by inode: a save frees no file that another node still has
     for process, view in nodes.items():
         values = await own_parameters(view)
+        with suppress(Failed):  # the present values decide
+            values = values if needs_snapshot(values) else then.shown() | await settings_at(view.address)
         if not needs_snapshot(values):
             continue
 

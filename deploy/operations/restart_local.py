@@ -221,13 +221,13 @@ class RollingRestart:
         """Raises Failed if the new processes would lack room. With `force`, it only warns."""
         members = await observe_all(self._names, TIMEOUT_MS)
         views = [each for each in members.values() if isinstance(each, NodeView)]
-        then = shared_config(self.directory, settings)
+        then = shared_config(self.directory, [*self._plan.kind.defaults, *settings])
 
         nodes = {self._processes[each.address]: each for each in views if each.role != "router"}
         try:
             warnings = [
                 await check_memory(views, self._launcher, self.directory, then, force=force),
-                await check_disk(self._plan, nodes, force=force),
+                await check_disk(self._plan, nodes, then, force=force),
             ]
         except Failed:  # it offers --force, which would accept this greater loss too
             await self.refuse_data_loss(views, {each.address: each for each in views}, settings)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -53,9 +54,12 @@ def defaults_for(config: Config, name: str) -> Mapping[str, str]:
     """The values of `--defaults NAME`. A node for memcached's clients evicts any item, and saves none."""
     ports = config.integer("memcached-port"), config.integer("memcached-tls-port")
     is_memcached = not config.is_member and (any(ports) or config.text("memcached-unixsocket"))
-    if is_memcached and name == "grapevine":
-        return {"maxmemory-policy": MEMCACHED_POLICY, "save": ""}
-    return DEFAULTS[name]
+    if not is_memcached or name != "grapevine":
+        return DEFAULTS[name]
+
+    # A snapshot that nothing replaces would bring its old values back at each start.
+    has_snapshot = Path(config.text("dir"), config.text("dbfilename")).is_file()
+    return {"maxmemory-policy": MEMCACHED_POLICY} | ({} if has_snapshot else {"save": ""})
 
 
 def differing_defaults(config: Config, preset: Container[str] = ()) -> Iterator[str]:

@@ -98,3 +98,11 @@ def test_a_full_node_keeps_its_keys_without_a_ttl_and_names_the_other_policy(tmp
         client.execute_command("NAMESPACE SET rows PREFIX row: MAXMEMORY 3mb")
         with pytest.raises(redis.OutOfMemoryError, match=r"quota.*maxmemory-policy allkeys-s3fifo"):
             [client.set(f"row:{number}", bytes(10_000)) for number in range(2_000)]
+
+
+def test_a_node_for_memcached_saves_only_if_it_has_a_snapshot(tmp_path: Path) -> None:
+    settings = [f"dir={tmp_path}", "memcached-port=11211"]
+    assert Config.load(None, settings).text("save") == ""
+
+    (tmp_path / "dump.rdb").touch()
+    assert Config.load(None, settings).text("save") == Config().text("save") != ""
