@@ -43,6 +43,7 @@ from node.snapshots.disk import Files
 from tests.cluster.access import logged_in
 from tests.cluster.group import group_with_a_key
 from tests.cluster.local import HERE, grapevine, kill_leftovers, running_cluster
+from tests.node.persistence.bad_disks import small_disk
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -217,7 +218,7 @@ def test_a_cluster_without_a_chosen_persistence_keeps_its_data_through_a_stop(gr
 
 
 @pytest.mark.long
-def test_a_stop_is_called_off_if_the_first_snapshot_fails(group, tmp_path):
+def test_a_stop_is_called_off_if_the_snapshot_fails(group, tmp_path):
     alone = group()
     (tmp_path / f"node-{alone.nodes[0]}/dump.rdb/x").mkdir(parents=True)
 
@@ -226,13 +227,13 @@ def test_a_stop_is_called_off_if_the_first_snapshot_fails(group, tmp_path):
 
     os.kill(read_record(tmp_path).launcher.pid, signal.SIGTERM)
     wait_until(lambda: "the stop is called off" in (tmp_path / "launcher.log").read_text())
-    assert alone.call("APPEND", "k", "!") == len("precious!")
+    assert alone.call("GET", "k") == b"precious"
 
-    assert "in memory only" in grapevine("down", "--force", "--dir", str(tmp_path)).stdout
+    assert "is lost" in grapevine("down", "--force", "--dir", str(tmp_path)).stdout
 
 
 @pytest.mark.long
-def test_a_stop_is_called_off_if_a_primary_refuses_the_first_snapshot(group, tmp_path):
+def test_a_stop_ends_a_long_script_and_saves(group, tmp_path):
     def is_busy():
         try:
             alone.call("GET", "k")
@@ -245,12 +246,27 @@ def test_a_stop_is_called_off_if_a_primary_refuses_the_first_snapshot(group, tmp
         looping.sendall(encode_command("EVAL", "while true do end", 0))
         wait_until(is_busy)
 
-        done = grapevine("down", "--dir", str(tmp_path))
-        assert (done.returncode, "cannot save its data and keeps running" in done.stderr) == (1, True)
-
-        alone.call("SCRIPT", "KILL")
+        assert "the data stays in" in grapevine("down", "--dir", str(tmp_path)).stdout
         assert looping.recv(100).startswith(b"-")
+
+    alone.up()
     assert alone.call("GET", "k") == b"precious"
+
+
+@pytest.mark.long
+def test_a_restart_needs_room_for_the_snapshots_of_the_next_processes(tmp_path):
+    with small_disk(tmp_path / "disk", "30m") as disk:
+        try:
+            pair = group_with_a_key(disk, replicas=1)
+            for port in pair.nodes:
+                with redis.Redis(port=port) as node:
+                    node.config_set("save", "")
+            pair.call("SET", "large", os.urandom(40 << 20))
+
+            done = grapevine("restart", "--dir", str(disk))
+            assert (done.returncode, "Nothing was restarted" in done.stderr) == (1, True), done.stderr
+        finally:
+            kill_leftovers(disk)
 
 
 def test_commands_refuse_or_name_the_loss_of_data_that_is_in_memory_only(group):
