@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from gossip.alarm import LATE_S_MAX, REST_S, Alarm, alarm_clock
+from gossip.alarm import LATE_MS_MAX, REST_S, Alarm, alarm_clock
 
 
 async def ring_alarms(task_status: trio.TaskStatus[None]) -> None:
@@ -68,4 +68,18 @@ async def test_alarms_of_one_beat_ring_apart_unless_they_are_late(
         assert await count_after(1) == 0
         assert clock.seconds_to_next() == pytest.approx(REST_S)
         assert [await count_after(0.6 * REST_S) for _ in range(4)] == [0, 1, 1, 2]
-        assert await count_after(LATE_S_MAX) == 5
+        assert await count_after(LATE_MS_MAX / 1000) == 5
+
+
+async def test_short_sleeps_end_on_time(mock_clock: MockClock, nursery: trio.Nursery) -> None:
+    """The rests of a full sync last a millisecond."""
+    alarms = [Alarm(), Alarm()]
+    with alarm_clock() as clock:
+        for each in alarms:
+            nursery.start_soon(each.sleep, 1)
+        await wait_all_tasks_blocked()
+        assert clock.seconds_to_next() == 0.001
+
+        mock_clock.jump(0.001)
+        clock.ring_due()
+        assert not any(each.is_sleeping for each in alarms)
