@@ -27,7 +27,7 @@ from client.inspection.member_health import has_link
 from deploy.kubernetes.events import Record
 from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.stateful_set import StatefulSet
-from deploy.operations.stopping import saves_data
+from deploy.operations.stopping import saves_at_stop, saves_data
 from node.cluster.member_node import ClusterNode
 from node.lifecycle.graceful_shutdown import hand_over
 from node.server import Node
@@ -77,7 +77,8 @@ class LastCopy:
 
     @property
     def _is_persistent(self) -> bool:
-        return saves_data(self._node.config.shown())
+        values = self._node.config.shown()
+        return saves_data(values) or saves_at_stop(values)
 
     async def run(self) -> None:
         """Deletes a temporary snapshot once the shard has a primary. Until then, a crash loses nothing."""
@@ -109,6 +110,7 @@ class LastCopy:
         """Deletes the temporary snapshot, which would otherwise bring back old values at a later restart."""
         try:
             if not self._is_persistent and self._node.persistence.has_file:
+                log.warning("deleting %s, because this pod has no persistence", self._node.persistence.path)
                 self._node.files.remove(self._node.persistence.path)
             self._node.files.remove(self._marker)
         except OSError as error:
@@ -166,7 +168,7 @@ class LastCopy:
         if election.leads or election.shard.successor == cluster.id:
             return True
         if self._safe_epoch is None:  # as after SHUTDOWN, which hands over by itself
-            return not self._has_primary()
+            return not (self._has_live_primary() and self._has_primary())
         return any(each.won and each.new_epoch > self._safe_epoch for each in election.failover_records)
 
     def _mark(self) -> None:
@@ -217,11 +219,16 @@ class LastCopy:
             return True
 
         # Its primary may have died a moment ago, and then this replica is about to be elected.
-        primary = topology.members.get(shard.primary)
-        alive = primary is not None and primary.status == "alive" and cluster.health.reaches_majority
-        alive = alive and shard.primary != cluster.id
-        self._unlinked_s = min(self._unlinked_s, trio.current_time()) if alive else math.inf
-        return trio.current_time() - self._unlinked_s >= UNLINKED_S
+        now_s = trio.current_time()
+        self._unlinked_s = min(self._unlinked_s, now_s) if self._has_live_primary() else math.inf
+        return now_s - self._unlinked_s >= UNLINKED_S
+
+    def _has_live_primary(self) -> bool:
+        cluster = self._cluster
+        primary_id = cluster.election.shard.primary
+        primary = cluster.topology.members.get(primary_id)
+        is_alive = primary is not None and primary.status == "alive"
+        return is_alive and primary_id != cluster.id and cluster.health.reaches_majority
 
     def _has_successor(self) -> bool:
         cluster = self._cluster

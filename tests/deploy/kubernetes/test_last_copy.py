@@ -300,7 +300,9 @@ async def test_the_snapshot_stays_until_the_shard_has_a_primary(
     assert [each.exists() for each in files] == [stays, stays]
 
 
-@pytest.mark.parametrize(("settings", "stays"), [([], False), (["save=60 1"], True)])
+@pytest.mark.parametrize(
+    ("settings", "stays"), [([], False), (["save=60 1"], True), (["shutdown-on-sigterm=save"], True)]
+)
 async def test_without_persistence_a_snapshot_is_loaded_only_once(tmp_path, guard_of, settings, stays):
     world = World(tmp_path, settings=settings)
     world.path.touch()
@@ -308,11 +310,14 @@ async def test_without_persistence_a_snapshot_is_loaded_only_once(tmp_path, guar
     assert world.path.exists() == stays
 
 
-@pytest.mark.parametrize(("offsets", "saves"), [({"b": 7}, False), ({}, True)])
+@pytest.mark.parametrize(
+    ("changes", "saves"),
+    [({"offsets": {"b": 7}}, False), ({}, True), ({"offsets": {"b": 7}, "reaches_majority": False}, True)],
+)
 async def test_a_replica_that_stops_at_once_saves_only_if_its_primary_lacks_the_data(
-    tmp_path, guard_of, offsets, saves
+    tmp_path, guard_of, changes, saves
 ):
-    world = World(tmp_path, **REPLICA, offsets=offsets)
+    world = World(tmp_path, **REPLICA, **changes)
     world.copy.found("s", 1, 7)
     await (await guard_of(world)).request_snapshot()
     assert world.save_at_end.called == saves
