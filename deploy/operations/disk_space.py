@@ -118,6 +118,7 @@ async def check_disk(
         OSError: a directory cannot be read.
     """
     linked_bytes: dict[int, list[int]] = {}  # by inode: a save frees no file that another node still has
+    first_bytes = 0  # nor does a node's first snapshot replace any
     for process, view in nodes.items():
         values = await own_parameters(view)
         with suppress(Failed):  # the present values decide
@@ -129,14 +130,16 @@ async def check_disk(
         needed_bytes = await _snapshot_bytes(plan, path, view)
         if path.exists():
             linked_bytes.setdefault(path.stat().st_ino, []).append(bytes_in(path))
-        needed_bytes += sum(sum(sizes[1:]) for sizes in linked_bytes.values())
+        else:
+            first_bytes, needed_bytes = first_bytes + needed_bytes, 0
+        needed_bytes += first_bytes + sum(sum(sizes[1:]) for sizes in linked_bytes.values())
 
         free_bytes = free_bytes_at(path.parent) + _unfinished_bytes(plan)
         if free_bytes >= needed_bytes:
             continue
 
         shortage = (
-            f"{process.name} needs about {size(needed_bytes)} to save before it restarts, and the disk of"
+            f"{process.name} needs about {size(needed_bytes)} to save around its restart, and the disk of"
             f" {path.parent} has {size(free_bytes)} of space"
         )
         if force:

@@ -255,13 +255,13 @@ def test_a_stop_ends_a_long_script_and_saves(group, tmp_path):
 
 @pytest.mark.long
 def test_a_restart_needs_room_for_the_snapshots_of_the_next_processes(tmp_path):
-    with small_disk(tmp_path / "disk", "30m") as disk:
+    with small_disk(tmp_path / "disk", "50m") as disk:
         try:
             pair = group_with_a_key(disk, replicas=1)
             for port in pair.nodes:
                 with redis.Redis(port=port) as node:
                     node.config_set("save", "")
-            pair.call("SET", "large", os.urandom(40 << 20))
+            pair.call("SET", "large", os.urandom(30 << 20))  # one copy fits, but not two
 
             done = grapevine("restart", "--dir", str(disk))
             assert (done.returncode, "Nothing was restarted" in done.stderr) == (1, True), done.stderr
