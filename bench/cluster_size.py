@@ -123,7 +123,7 @@ def failover_s(ports: Sequence[int], shards: int) -> float:
 
 def start(directory: Path, words: Sequence[object], limit_s: float) -> str:
     """Runs `grapevine up`, and tells its duration and the processor time that the members took for it."""
-    took_s = timed("up", "--detach", "--dir", directory, *words, limit_s=limit_s)
+    took_s = timed("up", "--detach", "--dir", directory, "--set=save=", *words, limit_s=limit_s)
     record = read_record(directory)
     assert record is not None
     used_s = [processor_s(each.key.pid) for each in record.started]

@@ -128,7 +128,10 @@ def measure(directory: Path, rounds: int = ROUNDS) -> list[dict[str, Any]]:
         "--replicas",
         "0",
     ]
-    with launched(directory, [*words, "--set", f"router-proxy-port={proxy}"]), ExitStack() as stack:
+    with (
+        launched(directory, [*words, "--set=save=", f"--set=router-proxy-port={proxy}"]),
+        ExitStack() as stack,
+    ):
         probe, primaries = Probe(directory), [stack.enter_context(Client(port)) for port in nodes]
         for user in USERS:
             primaries[0].ask([encode_command("ACL", "SETUSER", user, "on", f">{PASSWORD}", "~*", "+@all")])

@@ -144,7 +144,7 @@ async def start_grapevine(directory: Path, program: Sequence[str], settings: Seq
             words = ["node", "--cluster"]
             cluster.nodes.append(address)
         words += ["--bind", address.host, "--port", str(port), "--dir", str(cluster.home(address))]
-        for setting in (f"zone=zone-{number}", "protected-mode=no", *settings):
+        for setting in (f"zone=zone-{number}", "protected-mode=no", "save=", *settings):
             words += ["--set", setting]
         cluster.add(address, [*program, *words, "--join", seeds])
     await cluster.wait_started()

@@ -37,7 +37,7 @@ def running(directory: Path) -> dict[str, ProcessKey]:
 
 @pytest.mark.extended
 def test_a_cluster_that_cannot_write_goes_on(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, shards=1, settings=("appendonly=no",)) as cluster:
+    with running_cluster(tmp_path, shards=1, settings=("appendonly=no", "save=")) as cluster:
         wait_until(
             lambda: (reported := read_record(tmp_path)) is not None and reported.formed,
             "record of a formed cluster",

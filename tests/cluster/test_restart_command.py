@@ -68,7 +68,7 @@ def test_sentinel_clients_always_find_a_primary_while_one_is_replaced(group: Gro
 
 
 def test_the_only_copy_is_not_restarted(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, shards=1, replicas=0, settings=("appendonly=no",)) as cluster:
+    with running_cluster(tmp_path, shards=1, replicas=0, settings=("appendonly=no", "save=")) as cluster:
         pid = cluster.pid(cluster.port)
         done = grapevine("restart", "--dir", str(tmp_path))
         assert (done.returncode, "--force" in done.stderr, cluster.pid(cluster.port)) == (1, True, pid)

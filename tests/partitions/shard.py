@@ -71,9 +71,7 @@ class Shard:
             words = ["router"] if number in ROUTERS else ["node", "--cluster"]
             words += ["--bind", host(number), "--port", str(PORT), "--dir", str(home), "--join", seed]
             words += ["--replica-of", seed] if number in REPLICAS else []
-            words += [
-                word for setting in ("protected-mode=no", *self._settings) for word in ("--set", setting)
-            ]
+            words += [f"--set={setting}" for setting in ("protected-mode=no", "save=", *self._settings)]
             with inside(number):
                 child = self._stack.enter_context(process(*words, log=home / "log"))
             self._stack.callback(child.kill)  # an ordered end would hand the shard over first

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.slow, needs(SYSTEM), pytest.mark.extended]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    directory, settings = tmp_path_factory.mktemp("new"), ("appendonly=no",)
+    directory, settings = tmp_path_factory.mktemp("new"), ("appendonly=no", "save=")
     with running_cluster(directory, shards=1, replicas=0, secured=False, settings=settings) as running:
         yield running
 
@@ -175,7 +175,7 @@ def test_a_bridge_spares_other_data_and_goes_on_after_a_failure(cluster, new, fo
             raise Failed("it was interrupted")
         return await switch(source, follower, options)
 
-    with Peer() as old, Peer() as stranger, running_group(tmp_path, replicas=0) as bridge:
+    with Peer() as old, Peer() as stranger, running_group(tmp_path, "--set=save=", replicas=0) as bridge:
         back = ("--back", "--through", url(bridge.primary))
         move_in(follow, old, new)
         ask(stranger.port, "SET own 1")

@@ -139,7 +139,11 @@ def test_small_files_are_old_or_new(tmp_path, fault):
 @pytest.mark.parametrize(("encrypted", "torn"), [(False, False), (True, True)])
 @pytest.mark.long
 def test_a_node_starts_on_a_full_disk(tmp_path, encrypted, torn):
-    with small_disk(tmp_path / "disk") as data, OnDisk(tmp_path, data, *LOG, encrypted=encrypted) as node:
+    settings = (*LOG, "save=")  # as in Redis, a stop would wait for room for its snapshot
+    with (
+        small_disk(tmp_path / "disk") as data,
+        OnDisk(tmp_path, data, *settings, encrypted=encrypted) as node,
+    ):
         length = append(node.start(), 10)
         node.kill()
         if torn:
