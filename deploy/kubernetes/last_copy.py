@@ -168,7 +168,7 @@ class LastCopy:
         if election.leads or election.shard.successor == cluster.id:
             return True
         if self._safe_epoch is None:  # as after SHUTDOWN, which hands over by itself
-            return not (self._has_live_primary() and self._has_primary())
+            return not self._is_safe()
         return any(each.won and each.new_epoch > self._safe_epoch for each in election.failover_records)
 
     def _mark(self) -> None:

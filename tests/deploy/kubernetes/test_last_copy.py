@@ -310,15 +310,9 @@ async def test_without_persistence_a_snapshot_is_loaded_only_once(tmp_path, guar
     assert world.path.exists() == stays
 
 
-@pytest.mark.parametrize(
-    ("changes", "saves"),
-    [({"offsets": {"b": 7}}, False), ({}, True), ({"offsets": {"b": 7}, "reaches_majority": False}, True)],
-)
-async def test_a_replica_that_stops_at_once_saves_only_if_its_primary_lacks_the_data(
-    tmp_path, guard_of, changes, saves
-):
-    world = World(tmp_path, **REPLICA, **changes)
-    world.copy.found("s", 1, 7)
+@pytest.mark.parametrize(("link", "saves"), [("up", False), ("down", True)])
+async def test_a_replica_that_stops_at_once_saves_only_without_a_link(tmp_path, guard_of, link, saves):
+    world = World(tmp_path, **REPLICA, link=link)
     await (await guard_of(world)).request_snapshot()
     assert world.save_at_end.called == saves
 
