@@ -228,12 +228,14 @@ class Announcements(Neighbour):
 
     def _listen(self) -> None:
         until_s = time.monotonic() + WAIT_S
-        while message := self._subscriber.get_message(timeout=max(until_s - time.monotonic(), 0)):
+        while (left_s := until_s - time.monotonic()) > 0:  # on a busy machine, the messages never end
+            if (message := self._subscriber.get_message(timeout=left_s)) is None:
+                return
+
             name = message["data"]
             database = int(name.rpartition(":")[2])
-            if not ask(self._readers[database], ("EXISTS", name)) and not self._journal.may_lose_keys(
-                database
-            ):
+            is_written = ask(self._readers[database], ("EXISTS", name))
+            if not is_written and not self._journal.may_lose_keys(database):
                 self._missed.add(name)
 
     def judge(self) -> None:

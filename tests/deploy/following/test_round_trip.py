@@ -42,7 +42,7 @@ class Source:
     kind: str = KINDS[0]
     databases: tuple[int, ...] = (0, 1, 5)
     password: str | None = "secret"
-    persistence: tuple[str, ...] = ("--appendonly", "yes")
+    persistence: tuple[str, ...] = ("--appendonly", "yes", "--save", "3600 1 300 100 60 10000")
     eviction: tuple[str, ...] = ()
 
     @property
