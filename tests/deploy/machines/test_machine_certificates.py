@@ -52,7 +52,7 @@ def test_shared_names_stay_until_others_are_given(setup):
     setup("--tls-name", "")
     assert is_valid("-verify_ip", "10.0.0.9")
     assert not is_valid("-verify_hostname", "cache.example")
-    assert "tls_names" not in json.loads(Path("cluster/setup.json").read_text())
+    assert json.loads(Path("cluster/setup.json").read_text())["tls_names"] == []
 
 
 @pytest.mark.parametrize(("days", "words"), [(100, ["--renew"]), (10, [])])
