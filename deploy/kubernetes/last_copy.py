@@ -140,7 +140,7 @@ class LastCopy:
     async def request_snapshot(self) -> None:
         """Requests a temporary snapshot if this may be the last copy. Call it after the last handover."""
         persistence = self._node.persistence
-        is_decided = self._is_persistent or persistence.must_save or persistence.discards
+        is_decided = saves_data(self._node.config.shown()) or persistence.must_save or persistence.discards
         may_save = self._grace_s > 0 and persistence.has_file and not is_decided
         if not may_save or not self._may_be_last():
             return
@@ -167,8 +167,9 @@ class LastCopy:
         # The vote for a successor may have been won, although the news has not come.
         if election.leads or election.shard.successor == cluster.id:
             return True
-        if self._safe_epoch is None:  # as after SHUTDOWN, which hands over by itself
-            return not self._is_safe()
+        if self._safe_epoch is None:  # as after SHUTDOWN, which hands over by itself and then drops the link
+            is_served = self._has_live_primary() and self._has_primary()
+            return not (is_served or self._is_safe())
         return any(each.won and each.new_epoch > self._safe_epoch for each in election.failover_records)
 
     def _mark(self) -> None:

@@ -48,6 +48,20 @@ def test_a_shard_survives_its_primary_with_a_late_replica_and_with_none(tmp_path
 
 
 @pytest.mark.extended
+def test_a_primary_that_hands_over_at_shutdown_saves_nothing(tmp_path):
+    with LoopbackPods(tmp_path, 1) as pods:
+        for number in (0, 1):
+            pods.start(number)
+        primary = pods.wait_in_sync()
+        pods.wait(lambda: pods.call(primary, "SET", "key", "value"), "a write")
+
+        pods.call(primary, "SHUTDOWN")
+        pods.processes[primary].wait(60)
+        assert pods.wait(lambda: pods.call(1 - primary, "GET", "key"), "the key") == b"value"
+        assert list(tmp_path.glob("*/dump.rdb")) == [], pods.log()
+
+
+@pytest.mark.extended
 def test_a_shard_survives_a_stop_of_all_its_pods(tmp_path):
     def start():
         for number in (0, 1):
@@ -206,6 +220,7 @@ REPLICA = {"primary": "b", "in_sync": "ab"}
         ({"grace_s": 0}, {}, 0, False),
         # SHUTDOWN: plain, with NOSAVE, and with SAVE, whose file is not temporary.
         ({}, {"shutdown_requested": True}, 60, True),
+        ({"settings": ["shutdown-on-sigterm=save"]}, {"shutdown_requested": True}, 60, True),
         ({}, {"shutdown_requested": True, "discards": True}, 60, False),
         ({}, {"shutdown_requested": True, "must_save": True}, 60, False),
         (REPLICA | {"link": "up", "shutdown_requested": True}, {}, 0, False),
@@ -232,6 +247,7 @@ REPLICA = {"primary": "b", "in_sync": "ab"}
 )
 async def test_when_a_pod_stops(tmp_path, autojump_clock, guard_of, at_first, after_a_minute, stops_s, saves):
     world = World(tmp_path, **{"grace_s": 600} | at_first)
+    world.copy.found("s", 1, 7)
     guard = await guard_of(world)
     terminated_s = trio.current_time()
 
@@ -310,9 +326,15 @@ async def test_without_persistence_a_snapshot_is_loaded_only_once(tmp_path, guar
     assert world.path.exists() == stays
 
 
-@pytest.mark.parametrize(("link", "saves"), [("up", False), ("down", True)])
-async def test_a_replica_that_stops_at_once_saves_only_without_a_link(tmp_path, guard_of, link, saves):
-    world = World(tmp_path, **REPLICA, link=link)
+@pytest.mark.parametrize(
+    ("changes", "saves"),
+    [({}, False), ({"offsets": {}}, True), ({"dead": "b"}, True), ({"reaches_majority": False}, True)],
+)
+async def test_a_replica_that_stops_at_once_saves_unless_its_primary_serves(
+    tmp_path, guard_of, changes, saves
+):
+    world = World(tmp_path, **REPLICA, **{"offsets": {"b": 7}} | changes)
+    world.copy.found("s", 1, 7)
     await (await guard_of(world)).request_snapshot()
     assert world.save_at_end.called == saves
 
