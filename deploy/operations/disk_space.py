@@ -117,30 +117,23 @@ async def check_disk(
         Failed: a node's snapshot does not fit. It would stay, and as a primary refuse writes from then on.
         OSError: a directory cannot be read.
     """
-    linked_bytes: dict[int, list[int]] = {}  # by inode: a save frees no file that another node still has
-    first_bytes = 0  # nor does a node's first snapshot replace any
-    for process, view in nodes.items():
-        values = await own_parameters(view)
-        with suppress(Failed):  # the present values decide
-            values = values if needs_snapshot(values) else then.shown() | await settings_at(view.address)
-        if not needs_snapshot(values):
-            continue
+    saves = await _coming_saves(plan, nodes, then)
+    first_bytes = sum(each_bytes for path, each_bytes in saves.items() if not path.exists())
 
-        path = plan.process_directory(process) / values["dbfilename"]
-        needed_bytes = await _snapshot_bytes(plan, path, view)
+    linked_bytes: dict[int, list[int]] = {}  # by inode: a save frees no file that another node still has
+    for path, snapshot_bytes in saves.items():
+        needed_bytes, need = first_bytes, "the nodes' first snapshots need up to"
         if path.exists():
             linked_bytes.setdefault(path.stat().st_ino, []).append(bytes_in(path))
-        else:
-            first_bytes, needed_bytes = first_bytes + needed_bytes, 0
-        needed_bytes += first_bytes + sum(sum(sizes[1:]) for sizes in linked_bytes.values())
+            needed_bytes += snapshot_bytes + sum(sum(sizes[1:]) for sizes in linked_bytes.values())
+            need = f"the save of {path.parent.name} before its restart needs about"
 
         free_bytes = free_bytes_at(path.parent) + _unfinished_bytes(plan)
         if free_bytes >= needed_bytes:
             continue
 
         shortage = (
-            f"{process.name} needs about {size(needed_bytes)} to save around its restart, and the disk of"
-            f" {path.parent} has {size(free_bytes)} of space"
+            f"{need} {size(needed_bytes)}, and the disk of {path.parent} has {size(free_bytes)} of space"
         )
         if force:
             return f"warning: {shortage}"
@@ -148,6 +141,23 @@ async def check_disk(
             f"{shortage}. Nothing was restarted. Free some space, or accept the shortage with --force"
         )
     return ""
+
+
+async def _coming_saves(
+    plan: ClusterPlan, nodes: Mapping[ProcessPlan, NodeView], then: Config
+) -> dict[Path, int]:
+    """The snapshots that the present or the next processes will write, with their estimated sizes."""
+    saves = {}
+    for process, view in nodes.items():
+        values = await own_parameters(view)
+        if not needs_snapshot(values):
+            with suppress(Failed):  # the present values decide
+                values = then.shown() | await settings_at(view.address)
+
+        if needs_snapshot(values):
+            path = plan.process_directory(process) / values["dbfilename"]
+            saves[path] = await _snapshot_bytes(plan, path, view)
+    return saves
 
 
 async def _snapshot_bytes(plan: ClusterPlan, path: Path, view: NodeView) -> int:
