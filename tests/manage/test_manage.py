@@ -151,7 +151,7 @@ def test_alarms_reach_a_file(manager: LocalManager) -> None:
     cloudwatch.set_alarm_state(AlarmName="high-cpu", StateValue="ALARM", StateReason="a test")
     file: Path = manager.directory / "topics" / "alerts.jsonl"
     wait_until(file.exists, "the file of the topic")
-    wait_until(lambda: r'ALARM: \"high-cpu\"' in file.read_text(), "the alarm")
+    wait_until(lambda: r"ALARM: \"high-cpu\"" in file.read_text(), "the alarm")
 
 
 def test_costs_have_the_form_of_cost_explorer(manager: LocalManager) -> None:
