@@ -74,7 +74,6 @@ from node.databases import MemberDatabases, stored_count
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
 from node.engine.memory.checkpoints import stop_halted, when_open
-from node.engine.requests.dispatch import withhold_data
 from node.engine.requests.pubsub import close_with_handover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
@@ -466,7 +465,7 @@ class Node:
     async def _start_tasks(self, nursery: trio.Nursery) -> None:
         """Starts what every node runs, whatever its role."""
         self.replication.data.begin_loading()  # before /readyz can be asked
-        await nursery.start(withhold_while_marked, Path(self.config.text("dir")), withhold_data)
+        await nursery.start(withhold_while_marked, Path(self.config.text("dir")), self.engine)
         await nursery.start(despite_halts, serve_pages, self)
         await nursery.start(despite_halts, drive_pump, self.pump, partial(self._during_halt, nursery))
         await nursery.start(self.memory.run)

@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from node.lifecycle.stop_mark import is_locked
+
+if TYPE_CHECKING:
+    from node.engine.requests.engine import Engine
 
 MARK_FILE: Final = "restore.lock"
 POLL_INTERVAL_S: Final = 0.01  # much less than the launcher's next steps take, before it reports the cluster
@@ -33,15 +36,15 @@ def mark_restoring(directory: Path) -> Iterator[None]:
 
 
 async def withhold_while_marked(
-    member_directory: Path, withhold_data: Callable[[bool], None], *, task_status: trio.TaskStatus[None]
+    member_directory: Path, engine: Engine, *, task_status: trio.TaskStatus[None]
 ) -> None:
     """Start it before the node opens its ports."""
-    withhold_data(_is_marked(member_directory))
+    engine.withholds_data = _is_marked(member_directory)
     task_status.started()
 
     while _is_marked(member_directory):  # noqa: ASYNC110 - another process
         await trio.sleep(POLL_INTERVAL_S)
-    withhold_data(False)
+    engine.withholds_data = False
 
 
 def _is_marked(member_directory: Path) -> bool:

@@ -25,8 +25,6 @@ from client.inspection.member_health import disk_failure, write_refusal
 from client.login import acting_as
 from client.topology import parse_fields
 from node.config.siblings import Siblings
-from node.engine.proxy.forwarding import pass_pings_to_python
-from node.engine.proxy.redirecting import refuse_pings
 from node.network.endpoints import member_address
 from router.proxy.retries import gather
 
@@ -97,7 +95,7 @@ class LoadingWatch:
         self._served_by = {shard: run for shard, run in self._served_by.items() if shard in self._primaries}
         self._loading = set(self._doubted()) if is_first else self._loading & self._primaries.keys()
 
-        pass_pings_to_python(bool(self._last_error()))
+        self._tell_engine()
         if self._has_questions():
             self._due.set()
 
@@ -107,8 +105,7 @@ class LoadingWatch:
             return
 
         self._announcers ^= {session}
-        refuse_pings(bool(self._announcers))
-        pass_pings_to_python(bool(self._last_error()))
+        self._tell_engine()
 
     async def is_loading(self) -> bool:
         """Asks the nodes again before it says yes: the client may know that they are ready."""
@@ -134,9 +131,13 @@ class LoadingWatch:
             await gather([partial(self._examine, shard) for shard in self._doubted()])
             errors = await gather([partial(self._ask_about_disk, each) for each in self._with_bad_disks()])
             self._disk_error = self._error_of_whole(list(filter(None, errors)))
-            pass_pings_to_python(bool(self._last_error()))
+            self._tell_engine()
             this_round.set()
             await trio.sleep(PAUSE_S)
+
+    def _tell_engine(self) -> None:
+        self._router.engine.refuses_pings = bool(self._announcers)
+        self._router.engine.passes_pings = bool(self._last_error())
 
     async def _ask_again(self) -> None:
         self._due.set()

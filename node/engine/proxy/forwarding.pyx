@@ -101,15 +101,6 @@ cdef int _report_subscription(Client client, Span waiting) except -1:
     return 0
 
 
-cdef bint _passes_pings = False
-
-
-def pass_pings_to_python(bint passes):
-    """For the time in which the nodes load their data (router/proxy/loading.py)."""
-    global _passes_pings
-    _passes_pings = passes
-
-
 def is_plain(session):
     """Whether this is a client that takes the router for a single server."""
     return isinstance(session, Client) and not (<Client> session).is_redirected
@@ -144,7 +135,7 @@ cdef inline int _take(Client client, Span raw) except -1:
         return _queue(client, command)
     if client.pool.changing and not command.flags & FLAG_READONLY and client.pool.holds(client, command.name, may_write(command)):
         return client._wait_for_replies(0)
-    if client.subscribed or (_passes_pings and command.name == "ping"):
+    if client.subscribed or (client.engine.passes_pings and command.name == "ping"):
         routing = ROUTING_IN_PYTHON
     if routing == ROUTING_BLOCKING and client.pool.readers is None and not can_block(client, command):
         routing = ROUTING_ONE  # but not on the reader port, where all reads of a stream go to its primary

@@ -2,8 +2,6 @@ from collections.abc import Callable
 
 from node.engine.proxy.forwarding import Client
 
-def refuse_pings(refuses: bool) -> None: ...
-
 class RedirectedClient(Client):
     """A client of a router's redirecting port. See redirecting.pyx."""
 

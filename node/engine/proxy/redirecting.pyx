@@ -28,13 +28,6 @@ cdef bytes MIXED = (
     b" send this command outside MULTI"
 )
 cdef bytes LOADING = b"LOADING Redis is loading the dataset in memory"
-cdef bint _refuses_pings = False
-
-
-def refuse_pings(bint refuses):
-    """For the time of a restore (router/proxy/loading.py)."""
-    global _refuses_pings
-    _refuses_pings = refuses
 
 
 cdef class RedirectedClient(Client):
@@ -82,7 +75,7 @@ cdef class RedirectedClient(Client):
 
         if self.first != self.next:
             return self._wait_for_replies(0)
-        if is_mixed or (_refuses_pings and command is not None and command.name == "ping" and not must_log_in(self)):
+        if is_mixed or (self.engine.refuses_pings and command is not None and command.name == "ping" and not must_log_in(self)):
             self._reject(command, MIXED if is_mixed else LOADING)
             taken_bytes[0] = size
             return TAKEN

@@ -9,8 +9,6 @@ cdef enum:
     DISPATCHED = 0
     STALLED = 1
 
-cdef bint withholds_data  # see withhold_data
-
 # `has_modes` may be false only for a brief command on keys, and if `has_any_mode` is.
 cdef int dispatch_command(Session session, Command command, bint has_modes) except -1
 
@@ -22,5 +20,5 @@ cdef inline bint has_any_mode(Session session) noexcept:
         session.apply_stream or session.key_prefix is not None or session.transaction is not None
         or session.subscriptions is not None or session.monitors or session.asking or session.reply_mode != REPLIES_ON
         or progress.halted or session.keyspace.tier is not None or session.engine.renamed is not None
-        or session.engine.pause_mode != PAUSE_NONE or session.user.rate_limit is not None or withholds_data
+        or session.engine.pause_mode != PAUSE_NONE or session.user.rate_limit is not None or session.engine.withholds_data
     )

@@ -62,12 +62,6 @@ cdef bytes WAIT = b""
 cdef object MEMCACHED_READ = re.compile(rb" *(gets? |bget |mg +[^ \n]+( +[^TN \n][^ \n]*)* *\n)|\x80[\x00\x09\x0c\x0d]")
 
 
-def withhold_data(bint withholds):
-    """Unlike `Engine.loading`, it lets a cluster form, replicate and save (node/lifecycle/restore_mark.py)."""
-    global withholds_data
-    withholds_data = withholds
-
-
 cdef int dispatch_command(Session session, Command command, bint has_modes) except -1:
     cdef uint32_t flags
     cdef bytes refusal
@@ -87,7 +81,7 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
 
     flags = command.flags
     if has_modes:
-        if withholds_data and _uses_data(command, flags) and not flags & FLAG_LOADING:
+        if session.engine.withholds_data and _uses_data(command, flags) and not flags & FLAG_LOADING:
             return session._reject(command, b"LOADING Redis is loading the dataset in memory")
         if flags & FLAG_ADMIN and session.is_metered and "members_only" in command.spec.internal_flags:
             session.is_metered = False  # it passes on what a client has asked of another member

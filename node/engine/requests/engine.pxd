@@ -116,6 +116,9 @@ cdef class Engine:
     cdef public dict renamed  # lower-case name -> its Command, or None if disabled; None: nothing is renamed
     cdef public bytes members_user  # this user can still use the original names of renamed commands; None: no user can
     cdef public bint loading
+    cdef public bint withholds_data  # clients get LOADING, but a cluster can form, replicate and save (node/lifecycle/restore_mark.py)
+    cdef public bint passes_pings  # the proxy leaves PING to Python, which may know an error for it (router/proxy/loading.py)
+    cdef public bint refuses_pings  # the redirecting port answers PING with LOADING, during a restore
     cdef public bint stale  # this replica has no copy of its primary's data yet
     cdef public object write_refusal  # bytes: writes are refused with this text (NOREPLICAS, MISCONF), or None
     cdef int pause_mode  # the strictest of `pauses`, as of the last `review_pauses`

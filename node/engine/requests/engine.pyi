@@ -42,6 +42,9 @@ class Engine:
     evictor: Evictor
     read_only: bool
     loading: bool
+    withholds_data: bool
+    passes_pings: bool
+    refuses_pings: bool
     stale: bool
     write_refusal: bytes | None
     on_python_error: Callable[[BaseException], None] | None

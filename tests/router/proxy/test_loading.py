@@ -2,7 +2,9 @@
 
 import pytest
 
-from router.proxy.loading import Copy, copy_of, disk_error_of, is_shard_loading
+from router.proxy.loading import Copy, LoadingWatch, copy_of, disk_error_of, is_shard_loading
+from tests.router.proxy.scripted_nodes import Cluster
+from tests.support.proxy_nodes import Nodes
 
 LOADS = copy_of({"role": "master", "loading": "1"})
 LEADS = copy_of({"role": "master", "loading": "0"})
@@ -26,3 +28,13 @@ def test_only_a_refusal_because_of_the_disk_fails_a_ping():
     assert not disk_error_of(failing | {"role": "slave"})
     assert not disk_error_of(failing | {"grapevine_disk_failure": ""})
     assert not disk_error_of(failing | {"grapevine_writes_refused": "NOREPLICAS too few"})
+
+
+async def test_a_restore_fails_the_pings_of_no_other_router_in_the_process(nursery, tmp_path):
+    cluster = Cluster()
+    await cluster.start(nursery, tmp_path)
+    LoadingWatch(cluster.router).note_restore(object(), is_running=True)
+
+    assert Nodes().client().feed(b"PING\r\n") == b"+PONG\r\n"
+    await cluster.client.stream.aclose()
+    cluster.router.pump.close_all()
