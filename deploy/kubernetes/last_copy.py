@@ -140,6 +140,7 @@ class LastCopy:
     async def request_snapshot(self) -> None:
         """Requests a temporary snapshot if this may be the last copy. Call it after the last handover."""
         persistence = self._node.persistence
+        # Not `_is_persistent`: `shutdown-on-sigterm save` does nothing for a SHUTDOWN.
         is_decided = saves_data(self._node.config.shown()) or persistence.must_save or persistence.discards
         may_save = self._grace_s > 0 and persistence.has_file and not is_decided
         if not may_save or not self._may_be_last():
