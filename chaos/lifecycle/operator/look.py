@@ -65,6 +65,11 @@ class Look:
         return {self.facts.get(f"{port} {name}") for port in self.ports("primary", "replica")}
 
     @property
+    def saves_data(self) -> bool:
+        """Whether every node has a log or `save` rules, so that `down` loses no key."""
+        return self.values("appendonly") == {"yes"} or all(self.values("save"))
+
+    @property
     def _is_full(self) -> bool:
         """Whether a node is at maxmemory, or a namespace at its quota."""
         views = self.members.values()

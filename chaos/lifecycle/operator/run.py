@@ -190,7 +190,7 @@ class Operator:
         assert isinstance(was, int)
         assert isinstance(keys, int)
         is_harmed = keys < 0.7 * was or (before.facts["writable"] and not now.facts["writable"])
-        is_expected = not command or (command == ("down",) and before.values("appendonly") != {"yes"})
+        is_expected = not command or (command == ("down",) and not before.saves_data)
         if is_harmed and not is_expected and not has_warned(output):
             raise Failure(f"no warning, but {before.differences(now)[:3]}: {output[-300:]}")
         if f"cat {self._cluster}/password" in output and not await admits(at(min(now.members)), password):

@@ -235,7 +235,7 @@ def restart(rng: Random, look: Look) -> Step | None:
 
 def down_and_up(rng: Random, look: Look) -> Step:
     down, up = _tool("down --dir DIR", *["--force"] * rng.randrange(2)), "up --detach --fork --dir DIR"
-    touches = [] if _is_durable(look) else ["keys"]
+    touches = [] if look.saves_data else ["keys"]
     if rng.random() < 0.4:
         touches += ["open", "users", *_names("requirepass")]
         if "-acl" not in str(look.facts["users"]):
