@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -117,23 +117,14 @@ async def check_disk(
         Failed: a node's snapshot does not fit. It would stay, and as a primary refuse writes from then on.
         OSError: a directory cannot be read.
     """
-    saves = await _coming_saves(plan, nodes, then)
-    first_bytes = sum(each_bytes for path, each_bytes in saves.items() if not path.exists())
-
-    linked_bytes: dict[int, list[int]] = {}  # by inode: a save frees no file that another node still has
-    for path, snapshot_bytes in saves.items():
-        needed_bytes, need = first_bytes, "the nodes' first snapshots need up to"
-        if path.exists():
-            linked_bytes.setdefault(path.stat().st_ino, []).append(bytes_in(path))
-            needed_bytes += snapshot_bytes + sum(sum(sizes[1:]) for sizes in linked_bytes.values())
-            need = f"the save of {path.parent.name} before its restart needs about"
-
+    for path, needed_bytes in space_for_saves(await _coming_saves(plan, nodes, then)):
         free_bytes = free_bytes_at(path.parent) + _unfinished_bytes(plan)
         if free_bytes >= needed_bytes:
             continue
 
         shortage = (
-            f"{need} {size(needed_bytes)}, and the disk of {path.parent} has {size(free_bytes)} of space"
+            f"the nodes' saves need about {size(needed_bytes)},"
+            f" and the disk of {path.parent} has {size(free_bytes)} of space"
         )
         if force:
             return f"warning: {shortage}"
@@ -141,6 +132,23 @@ async def check_disk(
             f"{shortage}. Nothing was restarted. Free some space, or accept the shortage with --force"
         )
     return ""
+
+
+def space_for_saves(saves: Mapping[Path, int]) -> Iterator[tuple[Path, int]]:
+    """Each save, with the free space that it needs. Any first snapshot may have been written before it."""
+    first_bytes = sum(each_bytes for path, each_bytes in saves.items() if not path.exists())
+    inodes: set[int] = set()
+    unshared_bytes = 0  # a save frees no file that another node still has
+
+    for path, snapshot_bytes in saves.items():
+        if not path.exists():
+            yield path, first_bytes
+            continue
+
+        if path.stat().st_ino in inodes:
+            unshared_bytes += bytes_in(path)
+        inodes.add(path.stat().st_ino)
+        yield path, first_bytes + unshared_bytes + snapshot_bytes
 
 
 async def _coming_saves(
