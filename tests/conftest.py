@@ -11,6 +11,8 @@ from hypothesis.internal.conjecture import providers
 
 from client.login import log_in_as, present_login
 from client.ports import use_port_share
+from client.tls import present_tls, speak_tls
+from node.engine.memory.checkpoints import set_debug_halts
 
 pytest_plugins = [
     f"tests.plugins.{name}"
@@ -107,8 +109,10 @@ def _short_collections() -> None:
 
 
 @pytest.fixture(autouse=True, scope="module")
-def _own_login():
-    """A command that runs in a test's process sets its login for all later connections."""
-    before = present_login()
+def _own_process_settings():
+    """A command or a node that runs in a test's process sets these for all later test files."""
+    login, tls = present_login(), present_tls()
     yield
-    log_in_as(before)
+    log_in_as(login)
+    speak_tls(tls)
+    set_debug_halts(0)
