@@ -7,7 +7,7 @@ from bench.harness.markdown import table
 from bench.harness.paired import to_better_peer
 from bench.shape_rows import kept_costs
 
-# Rows of `bench shapes`. None has TLS, which compares two versions of OpenSSL and not two servers.
+# Rows of `bench shapes`.
 SHAPES: Final = {
     "shard/get/fifty": "GET, 50 clients",
     "shard/set/fifty": "SET, 50 clients",

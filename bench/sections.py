@@ -88,7 +88,7 @@ def get_and_set(place: Workspace) -> Figures:
 
 def shape_costs(place: Workspace) -> Figures:
     limits = shapes.Limits(rounds=1) if place.quick else shapes.Limits()
-    costs = [*shapes.measure(shapes.compared_kinds(), place.directory / "shapes", PUBLISHED, limits)]
+    costs = [*shapes.measure(newest_kinds(), place.directory / "shapes", PUBLISHED, limits)]
     if failed := [text for cost in costs for text in shapes.failures(cost)]:
         raise LoadFailed("; ".join(failed))
     return {"costs": [asdict(cost) for cost in costs]}

@@ -11,8 +11,6 @@ from bench.harness.load import PROGRAM
 from bench.harness.mixes import APPLICATIONS, MIXES
 from bench.harness.paired import OURS
 
-SAME_OPENSSL: Final = "redis-system"  # the system's redis-server, which loads the same OpenSSL as its Python
-
 
 @dataclass(frozen=True, slots=True)
 class Load:

@@ -9,9 +9,9 @@ from bench.harness.deployments import SHAPES
 from bench.harness.load import PROGRAM
 from bench.harness.markdown import table
 from bench.harness.mixes import APPLICATIONS, MIXES
-from bench.harness.paired import NOT_SETTLED, OURS, PEERS, PRECISION, Ratio, ratio_of, to_better_peer
+from bench.harness.paired import NOT_SETTLED, OURS, PEERS, PRECISION, Ratio, to_better_peer
 from bench.harness.servers import OTHER_INSTALLATION
-from bench.shape_rows import LOADS, SAME_OPENSSL, Cost, Row, kept_costs
+from bench.shape_rows import LOADS, Cost, Row, kept_costs
 
 Costs = Mapping[Row, Cost]
 Versions = Mapping[str, str]
@@ -79,20 +79,13 @@ def _table(costs: Costs, versions: Versions, *, shards: bool) -> list[str]:
     return table([*lines[0]], [[*cells.values()] for cells in lines]) if lines else ["Not measured.", ""]
 
 
-def _tls(costs: Costs, versions: Versions) -> list[str]:
+def _tls(costs: Costs) -> list[str]:
     cost = costs.get(Row("tls", "connect", "one"))
-    if cost is None or not cost.cpu_us:
+    if cost is None or not cost.openssl:
         return []
-    ratios = "; ".join(
-        f"{ratio_of(cost.cpu_us[OURS], cost.cpu_us[name])} to {_named(name, versions)} with {openssl}"
-        for name, openssl in cost.openssl.items()
-        if name in (*PEERS, SAME_OPENSSL)
-    )
-    return [
-        "Connecting with TLS compares two versions of OpenSSL, and not two servers. Grapevine has"
-        f" {cost.openssl[OURS]}, and its ratio is {ratios}. The SETs use open connections.",
-        "",
-    ]
+
+    versions = "/".join(cost.openssl.get(name, "-") for name in (OURS, *PEERS))
+    return [f"All servers have the same configuration of OpenSSL, whose version is {versions}.", ""]
 
 
 def page_lines(data: Mapping[str, Any]) -> list[str]:
@@ -117,5 +110,5 @@ def page_lines(data: Mapping[str, Any]) -> list[str]:
         "A *full* node evicts by LRU. A *bare* one has no TLS and no files.",
         "",
         *_table(costs, versions, shards=False),
-        *_tls(costs, versions),
+        *_tls(costs),
     ]

@@ -30,9 +30,9 @@ from bench.harness.mixes import MIXES, write_mix
 from bench.harness.paired import OURS, PEERS, alternate, to_better_peer
 from bench.harness.probe import Probe
 from bench.harness.result_files import write_figures
-from bench.harness.servers import Kind, installed_kind, newest_kinds, redis_kind
+from bench.harness.servers import Kind, installed_kind, newest_kinds
 from bench.harness.turns import TakeTurn, Turn, access, probe_turns, redis_benchmark_turns
-from bench.shape_rows import LOADS, PUBLISHED, SAME_OPENSSL, Cost, Row, kept_costs, select
+from bench.shape_rows import LOADS, PUBLISHED, Cost, Row, kept_costs, select
 from chaos.launching import ServerFailed
 from client.resp import encode_command
 from deploy.local.access.certificates import make_certificates
@@ -125,8 +125,7 @@ class Bench:
         shape, mix = SHAPES[row.shape], MIXES[row.mix]
         if self._shape != row.shape:
             self.stop_servers()
-            kinds = [kind for kind in self._kinds if kind.name != SAME_OPENSSL or row.shape == "tls"]
-            self._servers = self._stack.enter_context(deployed(kinds, shape, self._directory))
+            self._servers = self._stack.enter_context(deployed(self._kinds, shape, self._directory))
             self._shape, self._mix = row.shape, ""
         if self._mix == row.mix:
             return
@@ -218,14 +217,6 @@ def _note(cost: Cost, server: Deployment, turns: Sequence[Turn], counted: Mappin
         cost.openssl[name] = openssl_version(server.pids[0])
 
 
-def compared_kinds() -> list[Kind]:
-    """Grapevine and the newest peers; for TLS also `redis-server`, if that is another version."""
-    kinds, system = newest_kinds(), redis_kind()
-    if system and system.version not in {kind.version for kind in kinds}:
-        kinds.append(replace(system, name=SAME_OPENSSL))
-    return kinds
-
-
 def measure(kinds: Sequence[Kind], directory: Path, rows: Sequence[Row], limits: Limits) -> Generator[Cost]:
     """Measures and prints row after row. One that fails does not end the others: see `failures`.
 
@@ -304,7 +295,7 @@ def main(words: Sequence[str] | None = None) -> int:
         return 0
     status, limits = 0, Limits(options.seconds, options.rounds, options.minutes * 60)
     try:
-        kinds = [kind for kind in compared_kinds() if kind.ours or not options.alone]
+        kinds = [kind for kind in newest_kinds() if kind.ours or not options.alone]
         kinds += [installed_kind(options.also)] if options.also else []
         with (
             tempfile.TemporaryDirectory() as place,

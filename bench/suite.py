@@ -23,7 +23,6 @@ from bench.harness.servers import grapevine_kind, memcached_kind, newest_kinds, 
 from bench.harness.traces import BadTrace
 from bench.registry import DEFAULT_SECTIONS, SECTIONS
 from bench.sections import Workspace, say
-from bench.shapes import compared_kinds
 from chaos.launching import ServerFailed
 
 WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "routes", "outages")
@@ -84,12 +83,10 @@ def main(words: Sequence[str] | None = None) -> int:
             try:
                 figures = benchmark.section(place)
                 used = [kind for kind in kinds if kind.name != "valkey" or chosen not in WITHOUT_VALKEY]
-                if chosen == "eviction":
+                if chosen in ("eviction", "shapes"):
                     used = newest_kinds()
                 if chosen == "rate_limits":
                     used = [grapevine_kind()]
-                if chosen == "shapes":
-                    used = compared_kinds()
                 if chosen in ("exchanges", "cores", "sentinel", "large"):
                     used = exchanges.compared_kinds()
                 if chosen in ("peers", "memcached"):

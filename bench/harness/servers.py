@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 import shutil
+import ssl
 import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -20,6 +21,8 @@ from node.version import GRAPEVINE_VERSION
 END_S: Final = 10.0
 NO_SNAPSHOTS: Final = "--set=save="  # the peers run without them too
 OTHER_INSTALLATION: Final = "grapevine-other"
+# That of Python's OpenSSL. It chooses the key exchange, which can triple the cost of a handshake.
+OPENSSL_CONF: Final = Path(ssl.get_default_verify_paths().openssl_cafile).with_name("openssl.cnf")
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +141,9 @@ def with_tls(kind: Kind, directory: Path, tls_port: int = 0) -> Kind:
     }
 
     def argv(port: int, home: Path) -> list[str]:
-        return with_settings(kind, {**settings, "tls-port": tls_port or port + BUS_OFFSET}).argv(port, home)
+        secured = with_settings(kind, {**settings, "tls-port": tls_port or port + BUS_OFFSET})
+        words = secured.argv(port, home)
+        return words if kind.ours else ["env", f"OPENSSL_CONF={OPENSSL_CONF}", *words]
 
     return replace(kind, argv=argv)
 
