@@ -1,6 +1,7 @@
 """Ray from PyPI. Its control store keeps its tables in Redis, from which a new head recovers them."""
 
 import os
+import secrets
 import signal
 from typing import Final
 
@@ -8,6 +9,7 @@ from tests.frameworks.applications.application import Application, listens
 from tests.support.waiting import wait_until
 
 PORT: Final = 6500  # Ray's own default is that of Redis
+TOKEN: Final = secrets.token_hex()  # Ray starts no head without one
 
 
 class Ray(Application):
@@ -16,6 +18,7 @@ class Ray(Application):
 
     def start(self) -> None:
         self.environment |= {"RAY_REDIS_ADDRESS": "127.0.0.1:6379", "RAY_TMPDIR": str(self.home)}
+        self.environment["RAY_AUTH_TOKEN"] = TOKEN
         self.environment["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # it then seeks no outside address
         self._head = self.serve(
             PORT, self.installed / "venv/bin/ray", "start", "--head", "--block", f"--port={PORT}",
