@@ -118,7 +118,7 @@ def _tests_beyond_the_gate() -> list[Part]:
         _part(
             "timed",
             15,
-            Pytest("timed-plain", "long", TIMED),
+            Pytest("timed-plain", "long", TIMED, keyword="not bench"),
             Command("own-kernel", f"GRAPEVINE_OWN_KERNEL=1 {own_kernel}", reads=(cuts,)),
         ),
         _part(
@@ -152,7 +152,7 @@ def _long_tests() -> list[Part]:
             20,
             room("deploy", ("deploy", "client")),
             room("chaos", ("chaos", "gossip")),
-            room("bench", ("bench",)),
+            replace(room("bench", ("bench",)), markers=f"long or {TIMED}"),
             room("manage", ("manage",)),
             room("rest", ("console", "examples", *_PODS, *_BUILD), *(f"tests/{each}" for each in rest)),
         ),
