@@ -17,8 +17,9 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.slow, needs_memcached]
 
 CLIENTS = 20  # so that each router gets some
+# No incr follows a get: memcached 1.6.38 would count a new item, because the unsent reply holds the old one.
 REQUESTS = (
-    "set K 0 0 1|5|get K absent|incr K 1|incr absent 1|decr K 1|decr absent 1|touch K 100|touch absent 100|"
+    "set K 0 0 1|5|incr K 1|incr absent 1|decr K 1|decr absent 1|get K absent|touch K 100|touch absent 100|"
     "cas absent 0 0 1 1|x|cas K 0 0 1 999999999999|x|add K 0 0 1|x|append K 0 0 1|x|mg K v|"
     "mg K T100|mg absent T100|mg K:made N100|ma K:number N100|ms K 1 MP|x|me absent|gat 100 K absent|"
     "set gone 0 0 1|x|delete gone|delete absent|"
