@@ -59,10 +59,10 @@ def _parts(seed: int) -> list[Part]:
     return [
         _part("reach", 1, _reach()),
         _part("gate", 15, Command("gate", ".ci/run", reads=_DOCUMENTS_AND_CI, tests=ALL_TESTS)),
-        _part("failed-seeds", 20, *_failed_seeds()),
+        _failed_seeds(),
         *_tests_beyond_the_gate(),
         *_random_runs(seed),
-        _part("partitions", 15, Pytest("partitions", "partitions", "partitions", ("tests/partitions",))),
+        _partitions(),
         # The core ends here.
         *_long_tests(),
         *_due_with(_DATA, _growth(seed)),
@@ -101,26 +101,32 @@ def _reach() -> Command:
     return Command("reach", make("console", *options, "-m", markers, "tests"), tests=ALL_TESTS)
 
 
-def _failed_seeds() -> list[Step]:
+def _failed_seeds() -> Part:
     lines = dict.fromkeys(map(str.strip, (ROOT / FAILED_SEEDS).read_text().splitlines()))
-    return [
+    steps = [
         Command(f"seed-{zlib.crc32(line.encode()):08x}", line, tests=ALL_TESTS if "tests/" in line else ())
         for line in lines
         if line and not line.startswith("#")
     ]
 
+    waiting = [step for step in steps if "lifecycle" in step.line]
+    return Part("failed-seeds", 20, [waiting, [step for step in steps if step not in waiting]])
+
+
+def _partitions() -> Part:
+    """Both steps mostly wait, in namespaces of their own."""
+    cuts = "tests/cluster/test_group_in_a_cut.py"
+    line = f"GRAPEVINE_OWN_KERNEL=1 {make('long', '-q', '--strict-skips', cuts)}"
+    own_kernel = Command("own-kernel", line, reads=(cuts,))
+
+    partitions = Pytest("partitions", "partitions", "partitions", ("tests/partitions",))
+    return Part("partitions", 15, [[partitions], [own_kernel]])
+
 
 def _tests_beyond_the_gate() -> list[Part]:
-    cuts = "tests/cluster/test_group_in_a_cut.py"
-    own_kernel = make("long", "-q", "--strict-skips", cuts)
     return [
         _part("extended", 20, Pytest("extended", "long", f"extended and not (gate or long or {TIMED})")),
-        _part(
-            "timed",
-            15,
-            Pytest("timed-plain", "long", TIMED, keyword="not bench"),
-            Command("own-kernel", f"GRAPEVINE_OWN_KERNEL=1 {own_kernel}", reads=(cuts,)),
-        ),
+        _part("timed", 20, Pytest("timed-plain", "long", TIMED, keyword="not bench")),
         _part(
             "sanitizers",
             20,
@@ -178,7 +184,7 @@ def _random_runs(seed: int) -> list[Part]:
     return [
         # The lifecycle test mostly waits, and has ports of its own.
         Part("random", 20, [_lifecycle_runs(seed), _searches_on_one_core(seed)]),
-        _part("scripts", 12, *scripts),
+        Part("scripts", 6, [[step] for step in scripts]),
     ]
 
 
