@@ -62,7 +62,7 @@ def _parts(seed: int) -> list[Part]:
         _failed_seeds(),
         *_tests_beyond_the_gate(),
         *_random_runs(seed),
-        _partitions(),
+        _part("partitions", 15, Pytest("partitions", "partitions", "partitions", ("tests/partitions",))),
         # The core ends here.
         *_long_tests(),
         *_due_with(_DATA, _growth(seed)),
@@ -113,16 +113,6 @@ def _failed_seeds() -> Part:
     return Part("failed-seeds", 20, [waiting, [step for step in steps if step not in waiting]])
 
 
-def _partitions() -> Part:
-    """Both steps mostly wait, in namespaces of their own."""
-    cuts = "tests/cluster/test_group_in_a_cut.py"
-    line = f"GRAPEVINE_OWN_KERNEL=1 {make('long', '-q', '--strict-skips', cuts)}"
-    own_kernel = Command("own-kernel", line, reads=(cuts,))
-
-    partitions = Pytest("partitions", "partitions", "partitions", ("tests/partitions",))
-    return Part("partitions", 15, [[partitions], [own_kernel]])
-
-
 def _tests_beyond_the_gate() -> list[Part]:
     return [
         _part("extended", 20, Pytest("extended", "long", f"extended and not (gate or long or {TIMED})")),
@@ -144,6 +134,12 @@ def _long_tests() -> list[Part]:
         return Pytest(f"long-{name}", "long", markers, paths or (f"tests/{name}",), folders=folders)
 
     rest = ("console", "engine_build", "examples", "frameworks", "kubernetes", "test_packages.py")
+    bench = replace(room("bench", ("bench", *_CLUSTER)), markers=f"long or {TIMED}")
+
+    cuts = "tests/cluster/test_group_in_a_cut.py"
+    line = f"GRAPEVINE_OWN_KERNEL=1 {make('long', '-q', '--strict-skips', cuts)}"
+    own_kernel = Command("own-kernel", line, folders=_CLUSTER, reads=(cuts,))
+
     return [
         *_shares(replace(room("cluster", _CLUSTER), name="long"), count=3, minutes=20),
         _part(
@@ -158,10 +154,10 @@ def _long_tests() -> list[Part]:
             20,
             room("deploy", ("deploy", "client")),
             room("chaos", ("chaos", "gossip")),
-            replace(room("bench", ("bench",)), markers=f"long or {TIMED}"),
             room("manage", ("manage",)),
             room("rest", ("console", "examples", *_PODS, *_BUILD), *(f"tests/{each}" for each in rest)),
         ),
+        _part("long-6", 20, bench, own_kernel),
     ]
 
 
