@@ -85,7 +85,7 @@ def _tls(costs: Costs) -> list[str]:
         return []
 
     versions = "/".join(cost.openssl.get(name, "-") for name in (OURS, *PEERS))
-    return [f"All servers have the same configuration of OpenSSL, whose version is {versions}.", ""]
+    return [f"Connecting with TLS uses OpenSSL {versions}, with the same configuration at all servers.", ""]
 
 
 def page_lines(data: Mapping[str, Any]) -> list[str]:

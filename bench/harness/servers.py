@@ -142,8 +142,7 @@ def with_tls(kind: Kind, directory: Path, tls_port: int = 0) -> Kind:
 
     def argv(port: int, home: Path) -> list[str]:
         secured = with_settings(kind, {**settings, "tls-port": tls_port or port + BUS_OFFSET})
-        words = secured.argv(port, home)
-        return words if kind.ours else ["env", f"OPENSSL_CONF={OPENSSL_CONF}", *words]
+        return ["env", f"OPENSSL_CONF={OPENSSL_CONF}", *secured.argv(port, home)]
 
     return replace(kind, argv=argv)
 
