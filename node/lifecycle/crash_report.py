@@ -54,7 +54,10 @@ def report_crashes(config: Config) -> None:
         scratch_fd = memfd_create("crash report")
         faulthandler.disable()
         catch_fatal_signals(scratch_fd, os.fsencode(_path), _process().encode())
-        faulthandler.enable(scratch_fd, all_threads=False)  # writes Python's stack, then calls our handler
+
+        # It writes Python's stack, then calls our handler. Its own walk of the C stack can fault
+        # in a greenlet, and that fault would replace the cause.
+        faulthandler.enable(scratch_fd, all_threads=False, c_stack=False)
         give_handlers_a_stack()
     log_path = os.fsencode(Path(config.text("logfile")).absolute()) if config.text("logfile") else b""
 

@@ -85,6 +85,23 @@ def test_the_report_names_the_command_and_status_shows_it(tmp_path: Path) -> Non
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("cause", [signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL])
+def test_walking_the_stack_does_not_change_the_cause(tmp_path: Path, cause: signal.Signals) -> None:
+    """Clients are served in a greenlet, at the bottom of whose stack a walk can fault."""
+    port = free_port()
+    with running(tmp_path, port, "node") as process, socket.create_connection(("127.0.0.1", port)) as client:
+        client.sendall(request([b"PING"]))
+        client.recv(100)
+        os.kill(process.pid, cause)
+        assert process.wait() == -cause
+
+    report = (tmp_path / f"crash-{port}.log").read_text()
+    assert f"cause: {cause.name}\n" in report
+    assert "Native stack:" in report
+    assert "C stack trace" not in report  # Python's own walk, which faults only now and then
+
+
+@pytest.mark.extended
 def test_a_structured_log_gets_the_report_as_one_record(tmp_path: Path) -> None:
     log, port = tmp_path / "log", free_port()
     with running(tmp_path, port, "node", "--set", f"logfile={log}") as process:
