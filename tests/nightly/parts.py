@@ -138,7 +138,7 @@ def _long_tests() -> list[Part]:
 
     cuts = "tests/cluster/test_group_in_a_cut.py"
     line = f"GRAPEVINE_OWN_KERNEL=1 {make('long', '-q', '--strict-skips', cuts)}"
-    own_kernel = Command("own-kernel", line, folders=_CLUSTER, reads=(cuts,))
+    own_kernel = Command("own-kernel", line, folders=(*_CLUSTER, "chaos"), reads=(cuts,))
 
     return [
         *_shares(replace(room("cluster", _CLUSTER), name="long"), count=3, minutes=20),
