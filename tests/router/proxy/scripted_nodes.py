@@ -76,7 +76,8 @@ class Cluster:
                     reply = self.replies[name].pop(0) if self.replies[name] else b":1\r\n"
                 if reply is None:
                     return
-                if name not in self.frozen:
+                # Even an empty send holds the stream, on which the test may be sending a late reply.
+                if reply and name not in self.frozen:
                     await stream.send_all(reply)
 
     def promote(self, name, *, by_plan=False, **facts):
