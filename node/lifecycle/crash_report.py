@@ -11,13 +11,19 @@ import logging
 import os
 import platform
 import re
+import signal
 import traceback
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from node.engine.sockets.fatal_signals import catch_fatal_signals, give_handlers_a_stack, set_crash_log
+from node.engine.sockets.fatal_signals import (
+    FATAL_SIGNALS,
+    catch_fatal_signals,
+    give_handlers_a_stack,
+    set_crash_log,
+)
 from node.lifecycle.system_calls import memfd_create
 from node.version import GRAPEVINE_VERSION
 
@@ -37,6 +43,7 @@ _LOG_LAYOUTS: Final = {
     "logfmt": ("timestamp=", ' level=critical logger=grapevine.crash pid=PID message="', '"\n'),
 }
 _HEAD_BYTES: Final = 1024
+_STANDARD_ERROR: Final = 2
 
 _path: Path | None = None  # global, because signal handlers are global too
 
@@ -59,6 +66,8 @@ def report_crashes(config: Config) -> None:
         # in a greenlet, and that fault would replace the cause.
         faulthandler.enable(scratch_fd, all_threads=False, c_stack=False)
         give_handlers_a_stack()
+        os.register_at_fork(after_in_child=_stop_reporting)
+
     log_path = os.fsencode(Path(config.text("logfile")).absolute()) if config.text("logfile") else b""
 
     def apply_format(_value: object) -> None:
@@ -67,6 +76,14 @@ def report_crashes(config: Config) -> None:
         set_crash_log(log_path, before, after, end, quoted=name != "legacy")
 
     config.on_change("log-format", apply_format)
+
+
+def _stop_reporting() -> None:
+    """A forked child only prints its stack. A report would say that its parent has crashed."""
+    faulthandler.disable()
+    for number in FATAL_SIGNALS:
+        signal.signal(number, signal.SIG_DFL)
+    faulthandler.enable(_STANDARD_ERROR, all_threads=False, c_stack=False)
 
 
 def report_exception(error: BaseException) -> None:

@@ -1,5 +1,7 @@
 from node.engine.sockets.pump import Pump
 
+FATAL_SIGNALS: tuple[int, ...]
+
 def catch_fatal_signals(scratch_fd: int, path: bytes, process: bytes) -> None: ...
 def set_crash_log(
     path: bytes, before_time: bytes, after_time: bytes, end: bytes, *, quoted: bool

@@ -56,32 +56,33 @@ cdef extern from *:
     #endif
     #include <setjmp.h>
     #include <signal.h>
-    static sigjmp_buf walk_failed;
-    static void on_walk_fault(int number) { siglongjmp(walk_failed, 1); }
-    /* The walk faults at a frame without unwind data. It then returns the frames before that one. */
-    static int guarded_backtrace(void **frames, int room) {
-        struct sigaction guard = {.sa_handler = on_walk_fault, .sa_flags = SA_ONSTACK}, segv, bus;
+    static sigjmp_buf step_failed;
+    static void on_step_fault(int number) { siglongjmp(step_failed, 1); }
+    /* Returns whether the step came to its end. Its own fault must not replace the cause of the crash. */
+    static int run_guarded(void (*step)(void *), void *argument) {
+        struct sigaction guard = {.sa_handler = on_step_fault, .sa_flags = SA_ONSTACK}, segv, bus;
+        volatile int has_ended = 0;
         sigset_t faults;
-        memset(frames, 0, room * sizeof *frames);
         sigemptyset(&faults);
         sigaddset(&faults, SIGSEGV);
         sigaddset(&faults, SIGBUS);
+
         sigaction(SIGSEGV, &guard, &segv);
         sigaction(SIGBUS, &guard, &bus);
-        if (!sigsetjmp(walk_failed, 1)) {
+        if (!sigsetjmp(step_failed, 1)) {
             sigprocmask(SIG_UNBLOCK, &faults, NULL);
-            (void) backtrace(frames, room);
+            step(argument);
+            has_ended = 1;
         }
+
         sigaction(SIGSEGV, &segv, NULL);
         sigaction(SIGBUS, &bus, NULL);
-        int count = 0;
-        while (count < room && frames[count]) count++;
-        return count;
+        return has_ended;
     }
     #define ascii_of(text) (PyUnicode_Check(text) && PyUnicode_IS_ASCII(text) ? (const char *) PyUnicode_DATA(text) : "?")
     """
     int backtrace(void **frames, int count) noexcept
-    int guarded_backtrace(void **frames, int room) noexcept
+    bint run_guarded(void (*step)(void *) noexcept, void *argument) noexcept
     void backtrace_symbols_fd(void **frames, int count, int fd) noexcept
     const char *ascii_of(PyObject *text) noexcept
     int raise_signal "raise"(int number) noexcept
@@ -93,6 +94,8 @@ cdef enum:
     NAME_BYTES_MAX = 64
     PATIENCE_S = 5  # then SIGALRM ends a handler that hangs
     ROUTER_WAIT_MS = 500  # for a router to read; the failover waits as long
+
+FATAL_SIGNALS = (SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT)
 
 cdef struct Writer:
     char *at
@@ -109,7 +112,7 @@ cdef bytes log_after_time = b" "
 cdef bytes log_end = b""
 cdef bint log_quoted = False
 cdef dict sessions = None
-cdef long serving_thread = 0  # no other thread, and no forked child, may write to the sessions
+cdef long serving_thread = 0  # no other thread may write to the sessions
 cdef bytes router_name = ROUTER_NAME
 cdef bytes crash_notice = CRASH_NOTICE
 cdef bint reporting = False
@@ -167,7 +170,8 @@ cdef inline bint _runs_command(Session session) noexcept:
     return session.changes_mark != NOTHING_RUNS and session.command is not None
 
 
-cdef void _put_commands(Writer *writer) noexcept:
+cdef void _put_running_command(void *argument) noexcept:
+    cdef Writer *writer = <Writer *> argument
     cdef Py_ssize_t position = 0
     cdef PyObject *session = NULL
     cdef const char *name
@@ -189,6 +193,31 @@ cdef void _put_commands(Writer *writer) noexcept:
         _put_byte(writer, c'\n')
         return
     _put(writer, b"command: none\n")
+
+
+cdef void _put_command(Writer *writer) noexcept:
+    """The sessions are in the heap, which may be damaged."""
+    cdef char *start = writer.at
+    if not run_guarded(_put_running_command, writer):
+        writer.at = start
+        _put(writer, b"command: unknown\n")
+
+
+cdef void _walk_stack(void *frames) noexcept:
+    backtrace(<void **> frames, FRAMES_MAX)
+
+
+cdef void _write_native_stack(int fd) noexcept:
+    """The walk faults at a frame without unwind data. The frames before that one are still written."""
+    cdef void *frames[FRAMES_MAX]
+    cdef int count = 0
+    memset(frames, 0, sizeof(frames))
+    run_guarded(_walk_stack, frames)
+
+    while count < FRAMES_MAX and frames[count] != NULL:
+        count += 1
+    write(fd, <const char *> b"\nNative stack:\n", 15)
+    backtrace_symbols_fd(frames, count, fd)
 
 
 cdef void _write_file(const char *path, int flags, const char *text, const char *end) noexcept:
@@ -253,7 +282,7 @@ cdef void _send_crash_notice(Session session) noexcept:
         _await_socket(session, POLLRDHUP)  # our exit could reset the connection before the router has read
 
 
-cdef void _tell_routers() noexcept:
+cdef void _tell_routers(void *unused) noexcept:
     cdef Py_ssize_t position = 0
     cdef PyObject *found = NULL
     cdef Session session
@@ -283,12 +312,12 @@ cdef const char *_signal_name(int number) noexcept:
 cdef void _on_signal(int number) noexcept:
     global reporting
     cdef Writer writer = Writer(&report[0], &report[0] + REPORT_BYTES)
-    cdef void *frames[FRAMES_MAX]
     cdef timespec now
     if not reporting:
         reporting = True
         alarm(PATIENCE_S)
         close(0)  # frees a descriptor, in case all are in use
+
         clock_gettime(CLOCK_REALTIME, &now)
         _put(&writer, b"the process has crashed\ncause: ")
         _put(&writer, _signal_name(number))
@@ -297,15 +326,16 @@ cdef void _on_signal(int number) noexcept:
         _put(&writer, b"\nprocess: ")
         _put(&writer, PyBytes_AS_STRING(process_name))
         _put_byte(&writer, c'\n')
-        _put_commands(&writer)
+        _put_command(&writer)
+
         # Write the report first, because walking a damaged stack may hang.
         _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
-        write(scratch, <const char *> b"\nNative stack:\n", 15)
-        backtrace_symbols_fd(frames, guarded_backtrace(frames, FRAMES_MAX), scratch)
+        _write_native_stack(scratch)
         writer.at += max(pread(scratch, writer.at, <size_t> (writer.end - writer.at), 0), 0)
         _write_log(writer.at, now.tv_sec)
         _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
-        _tell_routers()
+
+        run_guarded(_tell_routers, NULL)
     raise_signal(number)  # the default action is restored, so the signal sets the exit status and dumps core
 
 
@@ -326,7 +356,7 @@ def catch_fatal_signals(int scratch_fd, bytes path not None, bytes process not N
     memset(&action, 0, sizeof(action))
     action.sa_handler = <void (*)(int) noexcept nogil> _on_signal
     action.sa_flags = SA_ONSTACK | SA_RESETHAND
-    for number in (SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT):
+    for number in FATAL_SIGNALS:
         sigaction(number, &action, NULL)
 
 

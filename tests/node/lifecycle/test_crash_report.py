@@ -30,6 +30,7 @@ from tests.support.protocol import request
 pytestmark = pytest.mark.slow
 
 GRAPEVINE = str(Path(sys.executable).with_name("grapevine"))
+FATAL_SIGNALS = [signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL]
 
 
 @contextmanager
@@ -85,7 +86,7 @@ def test_the_report_names_the_command_and_status_shows_it(tmp_path: Path) -> Non
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("cause", [signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL])
+@pytest.mark.parametrize("cause", FATAL_SIGNALS)
 def test_walking_the_stack_does_not_change_the_cause(tmp_path: Path, cause: signal.Signals) -> None:
     """Clients are served in a greenlet, at the bottom of whose stack a walk can fault."""
     port = free_port()
@@ -116,6 +117,19 @@ def test_a_structured_log_gets_the_report_as_one_record(tmp_path: Path) -> None:
     assert abs(datetime.fromisoformat(record["timestamp"]).timestamp() - time.time()) < 600
 
 
+def run_reporting(directory: Path, *lines: str) -> subprocess.CompletedProcess[str]:
+    """Runs the lines in a process that reports its crashes, as a node or a router does."""
+    program = f"""
+import faulthandler, os, resource
+from node.config.config import Config
+from node.lifecycle.daemon import settled
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+with settled(Config.load(None, ["dir={directory}", "port=1"])):
+    {"\n    ".join(lines)}
+"""
+    return subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+
+
 @pytest.mark.parametrize(
     ("fault", "cause", "frame"),
     [
@@ -126,16 +140,39 @@ def test_a_structured_log_gets_the_report_as_one_record(tmp_path: Path) -> None:
 def test_a_full_stack_and_an_exception_are_reported(
     tmp_path: Path, fault: str, cause: str, frame: str
 ) -> None:
-    program = f"""
-import faulthandler, resource
-from node.config.config import Config
-from node.lifecycle.daemon import settled
-resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-with settled(Config.load(None, ["dir={tmp_path}", "port=1"])):
-    {fault}
-"""
-    assert subprocess.run([sys.executable, "-c", program], capture_output=True, check=False).returncode != 0
+    assert run_reporting(tmp_path, fault).returncode != 0
     report = (tmp_path / "crash-1.log").read_text()
     assert f"cause: {cause}\n" in report
     assert frame in report
     assert "secret" not in report
+
+
+def test_damaged_sessions_cost_only_the_commands_name(tmp_path: Path) -> None:
+    done = run_reporting(
+        tmp_path,
+        "from node.engine.requests.engine import Engine",
+        "from node.engine.sockets.fatal_signals import report_clients_of",
+        "from node.engine.sockets.pump import Pump",
+        "pump = Pump(Engine(hash_key=bytes(16), clock_ms=0))",
+        "report_clients_of(pump)",
+        "pump.sessions[1] = bytes([0x55]) * 4096",  # read as a session, each of its pointers is wild
+        "os.abort()",
+    )
+    assert done.returncode == -signal.SIGABRT
+
+    report = (tmp_path / "crash-1.log").read_text()
+    assert report in done.stderr
+    for part in ("cause: SIGABRT\n", "\ncommand: unknown\n", "most recent call first", "Native stack:"):
+        assert part in report
+
+
+@pytest.mark.parametrize("cause", FATAL_SIGNALS)
+def test_a_forked_childs_crash_is_not_its_parents(tmp_path: Path, cause: signal.Signals) -> None:
+    done = run_reporting(
+        tmp_path,
+        f"if os.fork() == 0: os.kill(os.getpid(), {cause})",
+        "print(os.waitstatus_to_exitcode(os.wait()[1]))",
+    )
+    assert (done.returncode, done.stdout) == (0, f"{-cause}\n")
+    assert not (tmp_path / "crash-1.log").exists()
+    assert "most recent call first" in done.stderr
