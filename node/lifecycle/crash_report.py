@@ -18,12 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from node.engine.sockets.fatal_signals import (
-    FATAL_SIGNALS,
-    catch_fatal_signals,
-    give_handlers_a_stack,
-    set_crash_log,
-)
+from node.engine.sockets.fatal_signals import FATAL_SIGNALS, catch_fatal_signals, set_crash_log
 from node.lifecycle.system_calls import memfd_create
 from node.version import GRAPEVINE_VERSION
 
@@ -43,7 +38,6 @@ _LOG_LAYOUTS: Final = {
     "logfmt": ("timestamp=", ' level=critical logger=grapevine.crash pid=PID message="', '"\n'),
 }
 _HEAD_BYTES: Final = 1024
-_STANDARD_ERROR: Final = 2
 
 _path: Path | None = None  # global, because signal handlers are global too
 
@@ -58,14 +52,8 @@ def report_crashes(config: Config) -> None:
     global _path  # noqa: PLW0603
     if _path is None:
         _path = Path(config.text("dir"), f"crash-{config.integer('port')}.log").absolute()
-        scratch_fd = memfd_create("crash report")
-        faulthandler.disable()
-        catch_fatal_signals(scratch_fd, os.fsencode(_path), _process().encode())
-
-        # It writes Python's stack, then calls our handler. Its own walk of the C stack can fault
-        # in a greenlet, and that fault would replace the cause.
-        faulthandler.enable(scratch_fd, all_threads=False, c_stack=False)
-        give_handlers_a_stack()
+        faulthandler.disable()  # PYTHONFAULTHANDLER turns it on
+        catch_fatal_signals(memfd_create("crash report"), os.fsencode(_path), _process().encode())
         os.register_at_fork(after_in_child=_stop_reporting)
 
     log_path = os.fsencode(Path(config.text("logfile")).absolute()) if config.text("logfile") else b""
@@ -79,11 +67,11 @@ def report_crashes(config: Config) -> None:
 
 
 def _stop_reporting() -> None:
-    """A forked child only prints its stack. A report would say that its parent has crashed."""
-    faulthandler.disable()
+    """In a forked child, whose report would say that its parent has crashed."""
+    global _path  # noqa: PLW0603
+    _path = None
     for number in FATAL_SIGNALS:
         signal.signal(number, signal.SIG_DFL)
-    faulthandler.enable(_STANDARD_ERROR, all_threads=False, c_stack=False)
 
 
 def report_exception(error: BaseException) -> None:

@@ -6,8 +6,10 @@ of our code on the disk. A router holds no data, so its fork takes about a milli
 
 from __future__ import annotations
 
+import faulthandler
 import gc
 import json
+import logging
 import os
 import signal
 import socket
@@ -16,14 +18,18 @@ import traceback
 import warnings
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from typing import NoReturn
+from typing import Final, NoReturn
 
 import trio
 
 from client.errors import Failed
 from node.memory.guests import become_guest
 
+log = logging.getLogger("grapevine.router")
+
 type Work = Callable[[], Awaitable[str]]
+
+CRASH_PREFIX: Final = b"Fatal Python error: "  # as faulthandler begins
 
 
 async def run_in_child(
@@ -52,7 +58,13 @@ async def run_in_child(
                 _live(work, theirs, descriptors, kinds)
         report = await _await_report(pid, trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
 
-    match json.loads(report) if report.endswith(b"\n") else None:
+    line, line_end, stack = report.partition(b"\n")
+    if line.startswith(CRASH_PREFIX):
+        text = f"the process that converts the data has crashed: {line.removeprefix(CRASH_PREFIX).decode()}"
+        log.error("%s\n%s", text, stack.decode(errors="replace").strip())
+        raise Failed(f"{text}; please report this, with the stack in the router's log")
+
+    match json.loads(line) if line_end else None:
         case ["done", str(result)]:
             return result
         case ["failed", int(kind), message]:
@@ -92,6 +104,9 @@ def _live(
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # the parent decides
             signal.signal(number, signal.SIG_IGN)
         become_guest()
+
+        # At a crash the parent gets the stack. The walk of the C stack could fault and hide the cause.
+        faulthandler.enable(parent, all_threads=False, c_stack=False)
 
         # This thread is inside the parent's event loop, so it cannot run another.
         threading.Thread(target=_work, args=(work, parent, kinds)).start()

@@ -1,7 +1,7 @@
 """Writes a report when a fatal signal ends the process. node/lifecycle/crash_report.py sets it up.
 
-For the report, the handler allocates nothing and takes no lock. It finds the running command by scanning the sessions, so commands
-pay nothing.
+For the report, the handler allocates nothing. It finds the running command by scanning the sessions, so commands pay nothing.
+The heap may be damaged, so each step that reads it runs under a guard.
 
 If that command came from a proxy, the handler then tells the proxy, which keeps it from the next copy (router/proxy/proven_scripts.py).
 That comes last, because TLS may allocate.
@@ -10,6 +10,7 @@ That comes last, because TLS may allocate.
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.dict cimport PyDict_Next
 from cpython.object cimport PyObject
+from cpython.pystate cimport PyThreadState
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.signal cimport SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV
 from libc.stdint cimport int64_t
@@ -30,6 +31,10 @@ from node.engine.sockets.tls cimport tls_send_pieces
 
 from node.engine.requests.reply import ROUTER_NAME
 from node.engine.requests.routers import CRASH_NOTICE
+
+cdef extern from "Python.h":
+    PyThreadState *PyGILState_GetThisThreadState() noexcept
+    const char *PyUnstable_DumpTraceback(int fd, PyThreadState *thread) noexcept
 
 cdef extern from "poll.h" nogil:
     struct pollfd:
@@ -54,31 +59,43 @@ cdef extern from *:
     #define backtrace(frames, count) 0
     #define backtrace_symbols_fd(frames, count, fd)
     #endif
+    #include <pthread.h>
     #include <setjmp.h>
     #include <signal.h>
+
+    enum { STEP_FAULT_COUNT = 3 };
+    static const int step_faults[STEP_FAULT_COUNT] = {SIGSEGV, SIGBUS, SIGABRT};
     static sigjmp_buf step_failed;
-    static void on_step_fault(int number) { siglongjmp(step_failed, 1); }
+    static pthread_t step_thread;
+
+    static void on_step_fault(int number) {
+        while (!pthread_equal(pthread_self(), step_thread)) pause();  /* another thread waits for the end */
+        siglongjmp(step_failed, 1);
+    }
+
     /* Returns whether the step came to its end. Its own fault must not replace the cause of the crash. */
     static int run_guarded(void (*step)(void *), void *argument) {
-        struct sigaction guard = {.sa_handler = on_step_fault, .sa_flags = SA_ONSTACK}, segv, bus;
+        struct sigaction guard = {.sa_handler = on_step_fault, .sa_flags = SA_ONSTACK}, before[STEP_FAULT_COUNT];
         volatile int has_ended = 0;
         sigset_t faults;
-        sigemptyset(&faults);
-        sigaddset(&faults, SIGSEGV);
-        sigaddset(&faults, SIGBUS);
 
-        sigaction(SIGSEGV, &guard, &segv);
-        sigaction(SIGBUS, &guard, &bus);
+        step_thread = pthread_self();
+        sigemptyset(&faults);
+        for (int index = 0; index < STEP_FAULT_COUNT; index++) {
+            sigaddset(&faults, step_faults[index]);
+            sigaction(step_faults[index], &guard, &before[index]);
+        }
+
         if (!sigsetjmp(step_failed, 1)) {
             sigprocmask(SIG_UNBLOCK, &faults, NULL);
             step(argument);
             has_ended = 1;
         }
 
-        sigaction(SIGSEGV, &segv, NULL);
-        sigaction(SIGBUS, &bus, NULL);
+        for (int index = 0; index < STEP_FAULT_COUNT; index++) sigaction(step_faults[index], &before[index], NULL);
         return has_ended;
     }
+
     #define ascii_of(text) (PyUnicode_Check(text) && PyUnicode_IS_ASCII(text) ? (const char *) PyUnicode_DATA(text) : "?")
     """
     int backtrace(void **frames, int count) noexcept
@@ -196,28 +213,42 @@ cdef void _put_running_command(void *argument) noexcept:
 
 
 cdef void _put_command(Writer *writer) noexcept:
-    """The sessions are in the heap, which may be damaged."""
     cdef char *start = writer.at
     if not run_guarded(_put_running_command, writer):
         writer.at = start
         _put(writer, b"command: unknown\n")
 
 
+cdef void _write_python_stack(void *unused) noexcept:
+    cdef PyThreadState *thread = PyGILState_GetThisThreadState()
+    if thread != NULL:
+        PyUnstable_DumpTraceback(scratch, thread)
+
+
 cdef void _walk_stack(void *frames) noexcept:
     backtrace(<void **> frames, FRAMES_MAX)
 
 
-cdef void _write_native_stack(int fd) noexcept:
-    """The walk faults at a frame without unwind data. The frames before that one are still written."""
-    cdef void *frames[FRAMES_MAX]
+cdef void _write_frames(void *argument) noexcept:
+    cdef void **frames = <void **> argument
     cdef int count = 0
-    memset(frames, 0, sizeof(frames))
-    run_guarded(_walk_stack, frames)
-
     while count < FRAMES_MAX and frames[count] != NULL:
         count += 1
-    write(fd, <const char *> b"\nNative stack:\n", 15)
-    backtrace_symbols_fd(frames, count, fd)
+    backtrace_symbols_fd(frames, count, scratch)
+
+
+cdef void _put_stacks(Writer *writer) noexcept:
+    """The libraries write only to a file, so the stacks pass through `scratch`."""
+    cdef void *frames[FRAMES_MAX]
+    run_guarded(_write_python_stack, NULL)
+
+    # The walk faults at a frame without unwind data. The frames before that one are still written.
+    write(scratch, <const char *> b"\nNative stack:\n", 15)
+    memset(frames, 0, sizeof(frames))
+    run_guarded(_walk_stack, frames)
+    run_guarded(_write_frames, frames)
+
+    writer.at += max(pread(scratch, writer.at, <size_t> (writer.end - writer.at), 0), 0)
 
 
 cdef void _write_file(const char *path, int flags, const char *text, const char *end) noexcept:
@@ -330,8 +361,7 @@ cdef void _on_signal(int number) noexcept:
 
         # Write the report first, because walking a damaged stack may hang.
         _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
-        _write_native_stack(scratch)
-        writer.at += max(pread(scratch, writer.at, <size_t> (writer.end - writer.at), 0), 0)
+        _put_stacks(&writer)
         _write_log(writer.at, now.tv_sec)
         _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
 
@@ -340,10 +370,10 @@ cdef void _on_signal(int number) noexcept:
 
 
 def catch_fatal_signals(int scratch_fd, bytes path not None, bytes process not None):
-    """Installs the handler, once for a process.
+    """Installs the handler, once for a process. This thread gets the stack for it.
 
     Args:
-        scratch_fd: an empty file for the stacks. An earlier handler of the same signal may write to it.
+        scratch_fd: an empty file for the stacks.
         path: the report's file.
         process: the version and the process id.
     """
@@ -353,6 +383,8 @@ def catch_fatal_signals(int scratch_fd, bytes path not None, bytes process not N
     cdef int number
     scratch, report_path, process_name = scratch_fd, path, process
     backtrace(&frame, 1)  # the first call loads a library
+    _give_handlers_a_stack()
+
     memset(&action, 0, sizeof(action))
     action.sa_handler = <void (*)(int) noexcept nogil> _on_signal
     action.sa_flags = SA_ONSTACK | SA_RESETHAND
@@ -360,8 +392,7 @@ def catch_fatal_signals(int scratch_fd, bytes path not None, bytes process not N
         sigaction(number, &action, NULL)
 
 
-def give_handlers_a_stack():
-    """Replaces this thread's stack for signal handlers with one that holds two nested handlers."""
+cdef void _give_handlers_a_stack() except *:
     cdef stack_t stack
     stack.ss_sp = malloc(STACK_BYTES)
     if stack.ss_sp == NULL:

@@ -99,7 +99,6 @@ def test_walking_the_stack_does_not_change_the_cause(tmp_path: Path, cause: sign
     report = (tmp_path / f"crash-{port}.log").read_text()
     assert f"cause: {cause.name}\n" in report
     assert "Native stack:" in report
-    assert "C stack trace" not in report  # Python's own walk, which faults only now and then
 
 
 @pytest.mark.extended
@@ -120,7 +119,7 @@ def test_a_structured_log_gets_the_report_as_one_record(tmp_path: Path) -> None:
 def run_reporting(directory: Path, *lines: str) -> subprocess.CompletedProcess[str]:
     """Runs the lines in a process that reports its crashes, as a node or a router does."""
     program = f"""
-import faulthandler, os, resource
+import ctypes, faulthandler, os, resource, sys
 from node.config.config import Config
 from node.lifecycle.daemon import settled
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -147,22 +146,34 @@ def test_a_full_stack_and_an_exception_are_reported(
     assert "secret" not in report
 
 
-def test_damaged_sessions_cost_only_the_commands_name(tmp_path: Path) -> None:
-    done = run_reporting(
-        tmp_path,
+# Each leaves wild pointers where the handler reads.
+DAMAGES = {
+    "a session": (
         "from node.engine.requests.engine import Engine",
-        "from node.engine.sockets.fatal_signals import report_clients_of",
         "from node.engine.sockets.pump import Pump",
         "pump = Pump(Engine(hash_key=bytes(16), clock_ms=0))",
-        "report_clients_of(pump)",
-        "pump.sessions[1] = bytes([0x55]) * 4096",  # read as a session, each of its pointers is wild
-        "os.abort()",
-    )
+        "fatal_signals.report_clients_of(pump)",
+        "pump.sessions[1] = bytes([0x11]) * 4096",  # its descriptor looks like a socket's, as a router has
+    ),
+    "the type of a file's name in Python's stack": (
+        "ctypes.memset(id(sys._getframe().f_code.co_filename) + 8, 0x11, 8)",
+    ),
+    "the loader's name of a library": (
+        "ctypes.memset(ctypes.CDLL(fatal_signals.__file__)._handle + 8, 0x11, 8)",
+    ),
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_a_damaged_heap_leaves_the_report_and_its_cause(tmp_path: Path, damage: str) -> None:
+    imports = "from node.engine.sockets import fatal_signals"
+    done = run_reporting(tmp_path, imports, *DAMAGES[damage], "os.abort()")
     assert done.returncode == -signal.SIGABRT
 
     report = (tmp_path / "crash-1.log").read_text()
+    command = "unknown" if damage == "a session" else "none"
     assert report in done.stderr
-    for part in ("cause: SIGABRT\n", "\ncommand: unknown\n", "most recent call first", "Native stack:"):
+    for part in ("cause: SIGABRT\n", f"\ncommand: {command}\n", "most recent call first", "Native stack:"):
         assert part in report
 
 
@@ -175,4 +186,9 @@ def test_a_forked_childs_crash_is_not_its_parents(tmp_path: Path, cause: signal.
     )
     assert (done.returncode, done.stdout) == (0, f"{-cause}\n")
     assert not (tmp_path / "crash-1.log").exists()
-    assert "most recent call first" in done.stderr
+
+
+def test_a_forked_childs_exception_is_not_its_parents(tmp_path: Path) -> None:
+    done = run_reporting(tmp_path, "if os.fork() == 0: raise ExceptionGroup('', [KeyError()])", "os.wait()")
+    assert (done.returncode, "KeyError" in done.stderr) == (0, True)
+    assert not (tmp_path / "crash-1.log").exists()

@@ -70,6 +70,19 @@ async def test_a_kill_or_a_bug_is_a_failure(capfd, end, text):
     assert ("Traceback" in capfd.readouterr().err) == (text == "ZeroDivision")
 
 
+@pytest.mark.parametrize(
+    ("number", "cause"), [(signal.SIGSEGV, "Segmentation fault"), (signal.SIGABRT, "Aborted")]
+)
+async def test_a_crash_is_named_and_its_stack_is_logged(caplog, number, cause):
+    async def crashing_work():
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        signal.raise_signal(number)
+
+    with pytest.raises(Failed, match=f"has crashed: {cause}; please report"):
+        await run_in_child(crashing_work, [])
+    assert "in crashing_work" in caplog.text
+
+
 async def test_it_holds_no_client_open_and_ends_when_it_is_cancelled():
     ours, theirs = trio.socket.socketpair()
     client, served = socket.socketpair()
