@@ -1,7 +1,7 @@
 """Writes a report when a fatal signal ends the process. node/lifecycle/crash_report.py sets it up.
 
 For the report, the handler allocates nothing. It finds the running command by scanning the sessions, so commands pay nothing.
-The heap may be damaged, so each step that reads it runs under a guard.
+The heap may be damaged, so each step that follows its pointers runs under a guard.
 
 If that command came from a proxy, the handler then tells the proxy, which keeps it from the next copy (router/proxy/proven_scripts.py).
 That comes last, because TLS may allocate.
@@ -12,14 +12,16 @@ from cpython.dict cimport PyDict_Next
 from cpython.object cimport PyObject
 from cpython.pystate cimport PyThreadState
 from libc.errno cimport EAGAIN, EINTR, errno
-from libc.signal cimport SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV
+from libc.signal cimport SIG_DFL, SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, signal
 from libc.stdint cimport int64_t
 from libc.stdlib cimport malloc
 from libc.string cimport memset, strcmp, strlen
 from posix.fcntl cimport O_APPEND, O_CLOEXEC, O_CREAT, O_TRUNC, O_WRONLY, open as open_file
-from posix.signal cimport SA_ONSTACK, SA_RESETHAND, sigaction, sigaction_t, sigaltstack, stack_t
+from posix.signal cimport (
+    SA_ONSTACK, SIG_UNBLOCK, sigaction, sigaction_t, sigaddset, sigaltstack, sigemptyset, sigprocmask, sigset_t, stack_t,
+)
 from posix.time cimport CLOCK_REALTIME, clock_gettime, timespec
-from posix.unistd cimport alarm, close, pread, write
+from posix.unistd cimport _exit, alarm, close, pause, pread, write
 
 from node.engine.memory.span cimport Span, span_of
 from node.engine.requests.call cimport NOTHING_RUNS
@@ -62,6 +64,10 @@ cdef extern from *:
     #include <pthread.h>
     #include <setjmp.h>
     #include <signal.h>
+    #include <stdatomic.h>
+
+    static atomic_flag is_reporting = ATOMIC_FLAG_INIT;
+    #define claim_report() (!atomic_flag_test_and_set(&is_reporting))
 
     enum { STEP_FAULT_COUNT = 3 };
     static const int step_faults[STEP_FAULT_COUNT] = {SIGSEGV, SIGBUS, SIGABRT};
@@ -77,7 +83,7 @@ cdef extern from *:
     static int run_guarded(void (*step)(void *), void *argument) {
         struct sigaction guard = {.sa_handler = on_step_fault, .sa_flags = SA_ONSTACK}, before[STEP_FAULT_COUNT];
         volatile int has_ended = 0;
-        sigset_t faults;
+        sigset_t faults, blocked;
 
         step_thread = pthread_self();
         sigemptyset(&faults);
@@ -87,8 +93,9 @@ cdef extern from *:
         }
 
         if (!sigsetjmp(step_failed, 1)) {
-            sigprocmask(SIG_UNBLOCK, &faults, NULL);
+            sigprocmask(SIG_UNBLOCK, &faults, &blocked);
             step(argument);
+            sigprocmask(SIG_SETMASK, &blocked, NULL);
             has_ended = 1;
         }
 
@@ -99,6 +106,7 @@ cdef extern from *:
     #define ascii_of(text) (PyUnicode_Check(text) && PyUnicode_IS_ASCII(text) ? (const char *) PyUnicode_DATA(text) : "?")
     """
     int backtrace(void **frames, int count) noexcept
+    bint claim_report() noexcept
     bint run_guarded(void (*step)(void *) noexcept, void *argument) noexcept
     void backtrace_symbols_fd(void **frames, int count, int fd) noexcept
     const char *ascii_of(PyObject *text) noexcept
@@ -132,7 +140,6 @@ cdef dict sessions = None
 cdef long serving_thread = 0  # no other thread may write to the sessions
 cdef bytes router_name = ROUTER_NAME
 cdef bytes crash_notice = CRASH_NOTICE
-cdef bint reporting = False
 
 
 cdef inline void _put_byte(Writer *writer, char byte) noexcept:
@@ -340,33 +347,50 @@ cdef const char *_signal_name(int number) noexcept:
     return b"SIGABRT"
 
 
-cdef void _on_signal(int number) noexcept:
-    global reporting
+cdef void _write_report(int number) noexcept:
     cdef Writer writer = Writer(&report[0], &report[0] + REPORT_BYTES)
     cdef timespec now
-    if not reporting:
-        reporting = True
-        alarm(PATIENCE_S)
-        close(0)  # frees a descriptor, in case all are in use
+    clock_gettime(CLOCK_REALTIME, &now)
 
-        clock_gettime(CLOCK_REALTIME, &now)
-        _put(&writer, b"the process has crashed\ncause: ")
-        _put(&writer, _signal_name(number))
-        _put(&writer, b"\ntime: ")
-        _put_time(&writer, now.tv_sec)
-        _put(&writer, b"\nprocess: ")
-        _put(&writer, PyBytes_AS_STRING(process_name))
-        _put_byte(&writer, c'\n')
-        _put_command(&writer)
+    _put(&writer, b"the process has crashed\ncause: ")
+    _put(&writer, _signal_name(number))
+    _put(&writer, b"\ntime: ")
+    _put_time(&writer, now.tv_sec)
+    _put(&writer, b"\nprocess: ")
+    _put(&writer, PyBytes_AS_STRING(process_name))
+    _put_byte(&writer, c'\n')
+    _put_command(&writer)
 
-        # Write the report first, because walking a damaged stack may hang.
-        _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
-        _put_stacks(&writer)
-        _write_log(writer.at, now.tv_sec)
-        _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
+    # Write the report first, because walking a damaged stack may hang.
+    _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
+    _put_stacks(&writer)
+    _write_log(writer.at, now.tv_sec)
+    _write_file(PyBytes_AS_STRING(report_path), O_TRUNC, report, writer.at)
 
-        run_guarded(_tell_routers, NULL)
-    raise_signal(number)  # the default action is restored, so the signal sets the exit status and dumps core
+
+cdef void _end_by(int number) noexcept:
+    """The default action sets the exit status and dumps core."""
+    cdef sigset_t only
+    sigemptyset(&only)
+    sigaddset(&only, number)
+
+    signal(number, SIG_DFL)
+    sigprocmask(SIG_UNBLOCK, &only, NULL)
+    raise_signal(number)
+
+    # A container's process 1 is deaf to its own signal. This is the status that a shell gives for it.
+    _exit(128 + number)
+
+
+cdef void _on_signal(int number) noexcept:
+    while not claim_report():
+        pause()  # another thread reports, and ends the process
+
+    alarm(PATIENCE_S)
+    close(0)  # frees a descriptor, in case all are in use
+    _write_report(number)
+    run_guarded(_tell_routers, NULL)
+    _end_by(number)
 
 
 def catch_fatal_signals(int scratch_fd, bytes path not None, bytes process not None):
@@ -387,7 +411,9 @@ def catch_fatal_signals(int scratch_fd, bytes path not None, bytes process not N
 
     memset(&action, 0, sizeof(action))
     action.sa_handler = <void (*)(int) noexcept nogil> _on_signal
-    action.sa_flags = SA_ONSTACK | SA_RESETHAND
+    action.sa_flags = SA_ONSTACK
+    for number in FATAL_SIGNALS:
+        sigaddset(&action.sa_mask, number)  # a second signal must not interrupt the report
     for number in FATAL_SIGNALS:
         sigaction(number, &action, NULL)
 

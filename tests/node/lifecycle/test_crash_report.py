@@ -10,7 +10,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
@@ -116,29 +116,31 @@ def test_a_structured_log_gets_the_report_as_one_record(tmp_path: Path) -> None:
     assert abs(datetime.fromisoformat(record["timestamp"]).timestamp() - time.time()) < 600
 
 
-def run_reporting(directory: Path, *lines: str) -> subprocess.CompletedProcess[str]:
+def run_reporting(
+    directory: Path, *lines: str, wrapper: Sequence[str] = ()
+) -> subprocess.CompletedProcess[str]:
     """Runs the lines in a process that reports its crashes, as a node or a router does."""
     program = f"""
-import ctypes, faulthandler, os, resource, sys
+import ctypes, faulthandler, os, resource, signal, sys
 from node.config.config import Config
 from node.lifecycle.daemon import settled
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 with settled(Config.load(None, ["dir={directory}", "port=1"])):
     {"\n    ".join(lines)}
 """
-    return subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    command = [*wrapper, sys.executable, "-c", program]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
 @pytest.mark.parametrize(
     ("fault", "cause", "frame"),
     [
-        ("faulthandler._stack_overflow()", "SIGSEGV", "Native stack:"),
+        ("faulthandler._stack_overflow()", "SIGSEGV", "in <module>\n\nNative stack:\n"),
+        ("os.abort()", "SIGABRT", "(abort+0x"),
         ("raise ExceptionGroup('', [KeyError('sec' + 'ret')])", "KeyError", ""),
     ],
 )
-def test_a_full_stack_and_an_exception_are_reported(
-    tmp_path: Path, fault: str, cause: str, frame: str
-) -> None:
+def test_a_fault_is_reported_with_its_stack(tmp_path: Path, fault: str, cause: str, frame: str) -> None:
     assert run_reporting(tmp_path, fault).returncode != 0
     report = (tmp_path / "crash-1.log").read_text()
     assert f"cause: {cause}\n" in report
@@ -175,6 +177,49 @@ def test_a_damaged_heap_leaves_the_report_and_its_cause(tmp_path: Path, damage: 
     assert report in done.stderr
     for part in ("cause: SIGABRT\n", f"\ncommand: {command}\n", "most recent call first", "Native stack:"):
         assert part in report
+
+
+@pytest.mark.parametrize("second", [signal.SIGABRT, signal.SIGFPE])
+def test_a_signal_in_another_thread_waits_for_the_report(tmp_path: Path, second: signal.Signals) -> None:
+    """The log is a named pipe, so the handler is held until the second signal has been sent."""
+    log = tmp_path / "log"
+    os.mkfifo(log)
+    done = run_reporting(
+        tmp_path,
+        "import threading",
+        "from node.engine.sockets.fatal_signals import set_crash_log",
+        f"set_crash_log({bytes(log)!r}, b'', b'', b'', quoted=False)",
+        "(idle := threading.Thread(target=threading.Event().wait)).start()",
+        "began, end = os.pipe(); os.dup2(end, 0); os.close(end)",  # the handler first closes descriptor 0
+        "threading.Thread(target=ctypes.CDLL(None).abort).start()",
+        "os.read(began, 1)",
+        f"signal.pthread_kill(idle.ident, {second:d})",
+        f"reader = open('{log}')",
+        "idle.join()",
+    )
+    assert done.returncode == -signal.SIGABRT
+
+    report = (tmp_path / "crash-1.log").read_text()
+    assert "cause: SIGABRT\n" in report
+    assert "Native stack:" in report
+
+
+@pytest.mark.parametrize(
+    ("fault", "cause"),
+    [
+        ("os.abort()", signal.SIGABRT),
+        ("ctypes.string_at(8)", signal.SIGSEGV),
+        ("os.kill(1, signal.SIGBUS)", signal.SIGBUS),
+    ],
+)
+def test_a_containers_first_process_ends_too(tmp_path: Path, fault: str, cause: signal.Signals) -> None:
+    unshare = ["unshare", "--map-root-user", "--pid", "--kill-child"]
+    done = run_reporting(tmp_path, "assert os.getpid() == 1", fault, wrapper=unshare)
+    if done.stderr.startswith("unshare:"):
+        pytest.skip(done.stderr)
+
+    assert done.returncode == 128 + cause
+    assert f"cause: {cause.name}\n" in (tmp_path / "crash-1.log").read_text()
 
 
 @pytest.mark.parametrize("cause", FATAL_SIGNALS)
