@@ -3,7 +3,7 @@ name: grapevine
 
 services:
   redis:
-    image: ${GRAPEVINE_IMAGE:-grapevine:0.13.0}
+    image: ${GRAPEVINE_IMAGE:-grapevine:0.14.0}
     pull_policy: never  # `make image` builds it; no registry has it
     command: [grapevine, up, --drop-in, --set, bind=0.0.0.0]
     ports: ["127.0.0.1:${GRAPEVINE_PORT:-6379}:6379"]  # there is no password

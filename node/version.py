@@ -5,7 +5,7 @@ from typing import Final
 from node.engine.redis_version import REDIS_VERSION as REDIS_VERSION  # noqa: PLC0414
 from node.engine.redis_version import VALKEY_VERSION as VALKEY_VERSION  # noqa: PLC0414
 
-GRAPEVINE_VERSION: Final = "0.13.0"  # a test keeps it equal to pyproject.toml's
+GRAPEVINE_VERSION: Final = "0.14.0"  # a test keeps it equal to pyproject.toml's
 # The version that memcached clients get. Some use it to detect the meta commands.
 MEMCACHED_VERSION: Final = "1.6.22"
 

@@ -1,4 +1,4 @@
-# Builds the wheels, the source archive, the image and the chart from a tag such as v0.13.0, tests each, and then publishes them all.
+# Builds the wheels, the source archive, the image and the chart from a tag such as v0.14.0, tests each, and then publishes them all.
 # CONTRIBUTING.md lists the settings that the repository needs. A run by hand publishes nothing.
 #
 # No job here uses the build cache. A tag's run can read the caches of main, where any test or dependency may have written

@@ -107,12 +107,7 @@ class Images:
         return f"localhost/{name}"
 
     def _build_released(self) -> str:
-        settings = [f"--env={line}" for line in (RELEASED / "build.env").read_text().splitlines()]
-        has_python = "/python:" in base_of(RELEASED)
-        base = self._derive(self._base if has_python else DEBIAN, "base-of-released", *settings)
-        self._build(
-            RELEASED, f"--build-arg=BASE={base}", f"--volume={RELEASED}:{RELEASED}:ro", "--tag=released"
-        )
+        self._build(RELEASED, f"--build-arg=BASE={self._base}", "--tag=released")
         return "localhost/released"
 
     def _build(self, checkout: Path, *options: str, **environment: str) -> None:

@@ -18,4 +18,4 @@ configMapGenerator:
       - grapevine.conf
 images:
   - name: grapevine
-    newTag: 0.13.0
+    newTag: 0.14.0

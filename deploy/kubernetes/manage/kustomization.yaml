@@ -8,4 +8,4 @@ resources:
   - manager.yaml
 images:
   - name: grapevine
-    newTag: 0.13.0
+    newTag: 0.14.0

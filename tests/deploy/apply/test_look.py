@@ -61,10 +61,10 @@ def test_a_limit_below_the_data_is_a_harm(seen, tmp_path, maxmemory, evicts):
 @pytest.mark.parametrize(
     ("running", "wheel", "says"),
     [
-        ("0.12.0", GRAPEVINE_VERSION, ""),
-        ("0.12.0", "0.12.0", "name the wheel"),
-        ("0.12.0", "", "name the wheel"),
-        ("0.11.0", GRAPEVINE_VERSION, "one release at a time"),
+        ("0.13.0", GRAPEVINE_VERSION, ""),
+        ("0.13.0", "0.13.0", "name the wheel"),
+        ("0.13.0", "", "name the wheel"),
+        ("0.12.0", GRAPEVINE_VERSION, "one release at a time"),
     ],
 )
 def test_the_wheel_fits_this_tool_and_the_running_members(seen, tmp_path, running, wheel, says):
