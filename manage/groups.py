@@ -20,7 +20,7 @@ from manage.aws_parameters import OVERHEAD, for_nodes
 from manage.catalogue import CATALOGUE, GIB
 from manage.kubernetes.plan import PodPlan, name_of
 from manage.observed_group import ObservedGroup
-from manage.parameters import AWS_DEFAULTS, CLUSTER, NO_SNAPSHOTS, RESERVED, checked
+from manage.parameters import AWS_DEFAULTS, CLUSTER, RESERVED, checked
 from manage.reserved_commands import without_reserved
 from manage.settings import ManagerSettings
 from manage.state import AppliedConfig, Group, ManagerState, User
@@ -247,8 +247,7 @@ def memory_limit_bytes(state: ManagerState, group: Group) -> int:
 def wanted_of(state: ManagerState, group: Group) -> AppliedConfig:
     """Parameters and users that the processes of a group should have."""
     memory_bytes = memory_limit_bytes(state, group)
-    defaults = AWS_DEFAULTS if group.aws_defaults else NO_SNAPSHOTS
-    values = {} if group.engine == MEMCACHED else dict(defaults)
+    values = {} if group.engine == MEMCACHED else dict(AWS_DEFAULTS)
     if _wants_copies_together(group):
         values["cluster-allow-replica-migration"] = "no"
     values |= for_nodes(_overrides(state, group)) | DURABILITY.get(group.durability, {})

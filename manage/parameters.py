@@ -21,8 +21,8 @@ from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 
 CLUSTER: Final = "cluster-enabled"
 RESERVED: Final = "reserved-memory-percent"
-NO_SNAPSHOTS: Final = {"save": ""}  # ElastiCache's nodes keep no data on disk
-AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru", **NO_SNAPSHOTS}
+# The policy is stated, because a group's processes may be of a release with another default.
+AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru", "save": ""}
 # The manager sets these for each process, or equally for all groups.
 _OWN: Final = frozenset({
     "zone", "machine",

@@ -103,7 +103,6 @@ class Group:
         launcher_version: the Grapevine version of its launcher; '' if unknown.
         updating: processes of another version restart now, not only in the maintenance window.
         echoed: fields of requests that are only reported back (operations/fields.py).
-        aws_defaults: its parameters begin with AWS's defaults; groups from before 0.5 keep those of a node.
         token_optional: its first token came by ROTATE, so clients need none until SET.
         names: of cache clusters that were named by the user, by address.
         joining: names of replicas that are to be added. departing: addresses of those to be removed.
@@ -161,7 +160,6 @@ class Group:
     updating: bool = False
     status: Status = "creating"
     echoed: dict[str, Any] = field(default_factory=dict)
-    aws_defaults: bool = False
     durability: str = ""
     token_optional: bool = False
     names: dict[str, str] = field(default_factory=dict)

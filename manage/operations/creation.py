@@ -213,7 +213,6 @@ def _common(
         encrypts=request.flag("AtRestEncryptionEnabled", default=bool(request.text("KmsKeyId")))
         or (source is not None and source.group.encrypts),
         tls=request.flag("TransitEncryptionEnabled"),
-        aws_defaults=True,
     )
     if request.text("KmsKeyId") and not group.encrypts:
         raise bad_combination("KmsKeyId requires AtRestEncryptionEnabled")

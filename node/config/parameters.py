@@ -229,7 +229,7 @@ MEMORY_PARAMETERS = (
         " 128kb count as 128kb. 0: no limit.",
     ),
     Parameter(
-        "maxmemory-policy", Choice(EVICTION_POLICIES), "volatile-s3fifo",
+        "maxmemory-policy", Choice(EVICTION_POLICIES), "volatile-lru",
         doc="Which keys the node evicts at `maxmemory` (docs/operate/memory.md). `s3fifo` keeps scans from"
         " displacing popular keys; the others work as in Redis. `noeviction` refuses writes that could need"
         " memory. A stand-alone node with a port for memcached has the default `allkeys-s3fifo`.",

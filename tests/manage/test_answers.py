@@ -138,12 +138,9 @@ def test_a_node_accepts_every_parameter_that_is_offered(driver, family):
     assert Config.load(None, [f"{name}={value}" for name, value in settings.items()]).given == settings.keys()
 
 
-def test_groups_of_an_older_manager_keep_their_eviction_policy_and_subnet_group(driver):
+def test_groups_of_an_older_manager_keep_their_subnet_group(driver):
     do(driver, "CreateReplicationGroup", **GROUP, CacheSubnetGroupName="app")
-    state = decode(
-        encode(driver.reconciler.state).replace(b'"aws_defaults":true,', b"").replace(b'"app"', b'"App"')
-    )
-    assert "maxmemory-policy" not in wanted_of(state, state.groups["prod"]).parameters
+    state = decode(encode(driver.reconciler.state).replace(b'"app"', b'"App"'))
     assert [state.groups["prod"].subnet_group] == list(state.subnet_groups) == ["app"]
 
 

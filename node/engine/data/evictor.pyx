@@ -53,8 +53,10 @@ cdef enum Ending:
     AWAITS_DISK
     EXHAUSTED
 
-# What a refusal adds under our default policy. Redis's policies keep Redis's text.
-ADVICE = {"volatile-s3fifo": b" Keys without a TTL are kept: maxmemory-policy allkeys-s3fifo evicts them too."}
+# What a refusal adds under the default policy and under ours. Redis's other policies keep Redis's text.
+ADVICE = dict.fromkeys(
+    ("volatile-lru", "volatile-s3fifo"), b" Keys without a TTL are kept: maxmemory-policy allkeys-s3fifo evicts them too."
+)
 POLICIES = {
     "noeviction": (EVICT_NOTHING, False, HEAT_CLOCK),
     "allkeys-lru": (EVICT_LRU, False, HEAT_TURNOVER),

@@ -83,7 +83,7 @@ def test_only_redis_form_gets_redis_defaults(line: str, like_redis: bool, tmp_pa
     shown = config_of(line.replace("FILE", str(tmp_path / "conf"))).shown()
     found = [shown[name] for name in ("bind", "protected-mode", "maxmemory-policy", "save")]
     of_redis = ["* -::*", "yes", "noeviction", "3600 1 300 100 60 10000"]
-    data = ["allkeys-s3fifo", ""] if "memcached" in line else ["volatile-s3fifo", of_redis[-1]]
+    data = ["allkeys-s3fifo", ""] if "memcached" in line else ["volatile-lru", of_redis[-1]]
     assert found == (of_redis if like_redis else ["127.0.0.1", "yes", *data])
 
 

@@ -1,5 +1,6 @@
 """No default differs from Redis's unnoticed."""
 
+from itertools import count, islice
 from pathlib import Path
 
 import pytest
@@ -11,8 +12,9 @@ from node.config.config import Config
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.config.redis_defaults import DIFFERENCES, differing_defaults
 from tests.cluster.local import process
+from tests.support.engines import answers
 from tests.support.newer_differences import other_defaults
-from tests.support.oracle import RedisServer
+from tests.support.oracle import Ours, RedisServer
 from tests.support.peers import program, version
 from tests.support.waiting import wait_until
 
@@ -68,15 +70,34 @@ def test_the_terminal_and_the_log_both_get_the_warning(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("settings", "policy"),
     [
-        ([], "volatile-s3fifo"),
+        ([], "volatile-lru"),
         (["memcached-port=11211"], "allkeys-s3fifo"),
         (["memcached-unixsocket=memcached.sock"], "allkeys-s3fifo"),
         (["memcached-port=11211", "maxmemory-policy=noeviction"], "noeviction"),
-        (["memcached-port=11211", "cluster-enabled=yes"], "volatile-s3fifo"),
+        (["memcached-port=11211", "cluster-enabled=yes"], "volatile-lru"),
     ],
 )
 def test_only_a_memcached_node_evicts_any_key_by_default(settings: list[str], policy: str) -> None:
     assert Config.load(None, settings).text("maxmemory-policy") == policy
+
+
+@pytest.mark.parametrize(
+    "limit", ["CONFIG SET maxmemory 2mb", "NAMESPACE SET app PREFIX app: MAXMEMORY 2mb"]
+)
+def test_a_lock_that_nobody_reads_outlives_most_of_a_full_cache(limit: str) -> None:
+    ours, pages = Ours(), count()
+
+    def cache(page_count: int) -> None:
+        page = b"SET app:%d %b EX 3600\r\nGET app:%d\r\nGET app:%d\r\n"
+        ours.feed(b"".join(page % (each, b"v" * 500, each, each) for each in islice(pages, page_count)))
+
+    assert answers(ours, limit) == ["OK"]
+    cache(10_000)
+    locks = [b"app:lock:%d" % number for number in range(100)]
+    assert {ours.call(b"SET", lock, b"mine", b"NX", b"EX", b"3600") for lock in locks} == {b"+OK\r\n"}
+
+    cache(ours.value(b"DBSIZE") // 2)
+    assert ours.value(b"EXISTS", *locks) >= 95
 
 
 @pytest.mark.slow

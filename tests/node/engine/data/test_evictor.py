@@ -74,7 +74,7 @@ def test_volatile_policies_leave_keys_without_expiry_alone(policy: str) -> None:
 
 
 def test_volatile_policies_with_nothing_volatile_refuse() -> None:
-    _engine, session = make("volatile-lru", 100_000)
+    _engine, session = make("volatile-lfu", 100_000)
     replies = {session.feed(b"SET key:%d %b\r\n" % (number, b"v" * 100)) for number in range(3_000)}
     assert replies == {b"+OK\r\n", OOM}
 
