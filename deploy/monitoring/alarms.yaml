@@ -3,14 +3,15 @@ groups:
   - name: grapevine
     rules:
       - alert: GrapevineDown # all other rules need a process that answers
+        # Without targets, `up` is absent and not 0. A cluster that was removed is forgotten after a day.
         expr: |
-          max by (namespace, job) (up) == 0
-          and on (namespace, job) last_over_time(redis_instance_info{grapevine_version!=""}[1d])
+          count by (namespace, job) (last_over_time(redis_instance_info{grapevine_version!=""}[1d]))
+          unless on (namespace, job) up == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No process of {{ $labels.job }} answers."
-          description: The whole cluster is down, or Prometheus cannot reach it.
+          description: The whole cluster is down or gone, or Prometheus cannot reach it. If you have removed it, silence this for a day.
       - alert: GrapevineSlotsNotServed
         expr: max by (namespace, job) (redis_cluster_slots_ok) < 16384
         for: 30s

@@ -95,6 +95,21 @@ tests:
     alert_rule_test:
       - {alertname: GrapevineFailsOverOften, eval_time: 18m}
       - {alertname: GrapevineDown, eval_time: 18m}
+  - name: a cluster is down, one has lost its targets, one has a member left, and a Redis is gone
+    interval: 1m
+    input_series:
+      - {series: 'redis_instance_info{job="down",instance="a",grapevine_version="1"}', values: "1x5 stale"}
+      - {series: 'up{job="down",instance="a"}', values: "1x5 0x20"}
+      - {series: 'redis_instance_info{job="gone",instance="a",grapevine_version="1"}', values: "1x5 stale"}
+      - {series: 'up{job="gone",instance="a"}', values: "1x5 stale"}
+      - {series: 'redis_instance_info{job="left",instance="a",grapevine_version="1"}', values: "1x5 stale"}
+      - {series: 'up{job="left",instance="a"}', values: "1x5 0x20"}
+      - {series: 'up{job="left",instance="b"}', values: "1x25"}
+      - {series: 'redis_instance_info{job="redis",instance="a"}', values: "1x5 stale"}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing",alertname="GrapevineDown"})
+        eval_time: 8m
+        exp_samples: [{labels: '{job="down"}', value: 1}, {labels: '{job="gone"}', value: 1}]
   - name: a following primary loses its source
     interval: 15s
     input_series:

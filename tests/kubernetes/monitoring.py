@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import json
+import shutil
+import subprocess
 from itertools import count
 from pathlib import Path
 from string import Template
+
+import pytest
 
 from tests.support.waiting import wait_until
 
@@ -14,6 +18,17 @@ MONITORING = HERE.parents[1] / "deploy/monitoring"
 TIERING = ("tiering-dir=tier", "tiering-max-bytes=16mb", "maxmemory=64mb")
 ALARMS = MONITORING / "alarms.yaml"
 DASHBOARD = json.loads((MONITORING / "dashboard.json").read_text())
+
+needs_promtool = pytest.mark.skipif(
+    shutil.which("promtool") is None, reason="promtool is not installed (Debian: prometheus)"
+)
+
+
+def promtool(*words: str, directory: Path) -> None:
+    done = subprocess.run(
+        ["promtool", *words], cwd=directory, capture_output=True, text=True, timeout=60, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def follow(cluster, source) -> None:

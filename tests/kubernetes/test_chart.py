@@ -25,6 +25,7 @@ from deploy.local.shared_settings import by_key
 from manage.kubernetes.kustomization import Object, build
 from node.config.config import Config
 from node.version import GRAPEVINE_VERSION
+from tests.kubernetes.monitoring import needs_promtool, promtool
 from tests.support.oracle import NodeServer
 
 pytestmark = [
@@ -242,6 +243,30 @@ def test_alerts_and_dashboard_are_those_of_deploy_monitoring() -> None:
         assert scope in rule["expr"]
         unscoped = rule["expr"].replace(f"{{{scope}}}", "").replace(f"{scope},", "")
         assert {**rule, "expr": unscoped} == original[name]
+
+
+@pytest.mark.extended
+@needs_promtool
+def test_a_release_whose_pods_are_all_gone_alerts_for_a_day(tmp_path: Path) -> None:
+    rules = rendered(EVERYTHING)["PrometheusRule/a-grapevine"]["spec"]
+    (tmp_path / "rules.yaml").write_text(json.dumps(rules))
+
+    series = [
+        {"series": f'{name}{{namespace="shop",job="{job}",grapevine_version="1"}}', "values": "1 1 stale"}
+        for name in ("up", "redis_instance_info")
+        for job in ("a-grapevine", "another")
+    ]
+    firing = 'count by (job) (ALERTS{alertname="GrapevineDown",alertstate="firing"})'
+    ours = [{"labels": '{job="a-grapevine"}', "value": 1}]
+    checks = [
+        {"expr": firing, "eval_time": time, "exp_samples": expected}
+        for time, expected in {"5m": [], "15m": ours, "24h": ours, "25h": []}.items()
+    ]
+    test = {"interval": "5m", "input_series": series, "promql_expr_test": checks}
+
+    file = {"rule_files": ["rules.yaml"], "evaluation_interval": "5m", "tests": [test]}
+    (tmp_path / "test.yaml").write_text(json.dumps(file))
+    promtool("test", "rules", "test.yaml", directory=tmp_path)
 
 
 def test_a_release_without_replicas_has_no_alert_that_would_always_fire() -> None:

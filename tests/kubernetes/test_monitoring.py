@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import subprocess
 import urllib.request
 from pathlib import Path
 
@@ -13,23 +12,22 @@ import pytest
 
 from client.ports import free_ports
 from tests.cluster.local import running_cluster
-from tests.kubernetes.monitoring import ALARMS, DASHBOARD, HERE, TIERING, expand, follow, read_until_forecast
+from tests.kubernetes.monitoring import (
+    ALARMS,
+    DASHBOARD,
+    HERE,
+    TIERING,
+    expand,
+    follow,
+    needs_promtool,
+    promtool,
+    read_until_forecast,
+)
 from tests.support.certificates import Authority
 from tests.support.oracle import NodeServer
 from tests.support.waiting import wait_until
 
 METRIC = re.compile(r"\b(?:redis|grapevine)_\w+")
-
-needs_promtool = pytest.mark.skipif(
-    shutil.which("promtool") is None, reason="promtool is not installed (Debian: prometheus)"
-)
-
-
-def promtool(*words: str, directory: Path) -> None:
-    done = subprocess.run(
-        ["promtool", *words], cwd=directory, capture_output=True, text=True, timeout=60, check=False
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def scrape(port: int) -> str:
