@@ -70,7 +70,7 @@ COMMANDS = (
     _write("del", -2, "delete", _ANY_PATH, "Deletes the values at a path, or the whole document."),
     _write("forget", -2, "delete", _ANY_PATH, "Does the same as JSON.DEL."),
     _write("clear", -2, "delete", _ANY_PATH, "Empties the containers at a path, and sets its numbers to 0."),
-    _write("toggle", -2, "access update", _ANY_PATH, "Inverts the booleans at a path."),
+    _write("toggle", -2, "access update", _PATH, "Inverts the booleans at a path."),
     _write("numincrby", 4, "access update", f"{_PATH} number:double", "Adds to the numbers at a path."),
     _write("nummultby", 4, "access update", f"{_PATH} number:double", "Multiplies the numbers at a path."),
     _write("strappend", -3, "insert", f"{_ANY_PATH} json:string", "Appends to the strings at a path."),

@@ -194,7 +194,11 @@ class FollowedStream:
         if all(access.startswith("RO") for _, access in taken):
             return []
         if spec.splits_by_key and spec.has_whole_groups(words):
-            return [spec.part(words, [at]) for at, _ in taken]
+            positions: dict[bytes, list[int]] = {}  # a key's groups may depend on each other
+            for at, _ in taken:
+                positions.setdefault(words[at], []).append(at)
+            return [spec.part(words, each) for each in positions.values()]
+
         by_pattern = (
             "key_patterns" in spec.internal_flags
             and not self._source.cluster

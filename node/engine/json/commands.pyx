@@ -2,10 +2,11 @@
 
 A write is replicated only if it changed the document, and in a form that valkey-json reads in the same way (effects.pyx).
 The writes of a stream or a log have valkey-json's meaning (replay.pyx), except those of RedisJSON.
+A followed RedisJSON's write is refused if it may have had another effect there. The follower then copies the source anew.
 """
 
 from libc.math cimport isinf
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uintptr_t
+from libc.stdint cimport INT64_MIN, UINT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uintptr_t
 
 from node.engine.commands.field_expiry cimport begin_effects
 from node.engine.data.entries cimport lift_guard, require_fit
@@ -24,11 +25,11 @@ from node.engine.json.layout cimport (
 from node.engine.json.paths cimport ABSENT, READ, UPDATE, UPSERT, Match, match_at, sort_matches, values_equal
 from node.engine.json.replay cimport calculate_matches, clear_matches, merge_matches, remove_matches, trim_matches
 from node.engine.json.request cimport (
-    NO_PATH, Request, begin_get, count_texts, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse,
+    NO_PATH, Request, begin_get, check_utf8, count_texts, get_in_steps, get_some, may_step, parsed_in_steps, print_value, refuse,
     set_limits, span_in,
 )
 from node.engine.json.text cimport (
-    EXACT, OVERFLOWS, double_of, is_integer, put_double, put_exact_result, put_scalar, refuse_depth, refuse_size,
+    EXACT, Names, double_of, is_integer, names_of, put_double, put_exact_result, put_scalar, refuse_depth, refuse_size,
 )
 from node.engine.memory.alloc cimport Heap, heap_admits
 from node.engine.memory.buf cimport Buf, buf_append, buf_reserve
@@ -48,11 +49,13 @@ cdef enum:
     PARSED_BYTES_PER_STEP = 65536
     KEY_OVERHEAD_BYTES = 64
     ANY_KIND = -1
+    GONE = 0xFFFFFFF  # as a match's depth: a merge into an outer match replaces it
 
 cdef tuple TYPE_NAMES = (b"null", b"boolean", b"number", b"string", b"array", b"object")  # by kind
 cdef tuple EXPECTED = (b"", b"not a bool", b"does not contains a number", b"not a string", b"not an array", b"not an object")
 cdef const char *NO_KEY = "ERR could not perform this operation on a key that doesn't exist"
 cdef const char *NOT_AT_ROOT = "ERR new objects must be created at the root"
+cdef const char *UNMATCHED = "ERR its path matches nothing to change here. Does the source have json-auto-create-deep-paths?"
 
 ctypedef int (*handler_fn)(Session s, Request r) except -1
 # Writes the reply for one match, and may record edits.
@@ -72,6 +75,8 @@ cdef int _run(Session s, handler_fn handler) except -1:
     spare = None
     r.memory.never_refused = s.apply_stream
     r.path.is_replayed = r.parser.keeps_spelling = s.apply_stream and not (s.notes is not None and REDISJSON_NOTE in s.notes)
+    r.path.is_strict = not s.apply_stream
+    r.may_refuse = not s.apply_stream or not (r.path.is_replayed or s.applied.from_file)
     r.parser.has_respelled = False
     try:
         handler(s, r)
@@ -90,6 +95,28 @@ cdef int _run(Session s, handler_fn handler) except -1:
 
 cdef inline Span _filled(Buf *buf) noexcept:
     return span_of(buf.data, buf.used_bytes)
+
+
+cdef inline bint _is_followed(Request r) noexcept:
+    return r.may_refuse and not r.path.is_strict
+
+
+# RedisJSON replicates only a write that has matched.
+cdef int _reply_unmatched(Session s, Request r) except -1:
+    return refuse(UNMATCHED) if _is_followed(r) else s.reply_null()
+
+
+# RedisJSON repeats an edit for each time that the path matches a value.
+cdef int _check_repeats(Request r) except -1:
+    return refuse("ERR its path matches a value twice") if _is_followed(r) and r.path.has_repeated else 0
+
+
+cdef int _check_text(Request r, Span text) except -1:
+    cdef Py_ssize_t at = 0
+    while r.path.is_strict and at < text.len_bytes:
+        at = check_utf8(text, at)
+        checkpoint(CHECK_WORK if at < text.len_bytes else 0)
+    return 0
 
 
 cdef int _check_arity(Session s, bint right) except -1:
@@ -130,7 +157,7 @@ cdef bint _open_document(Request r) except -1:
 
 
 cdef int _compile(Session s, Request r, int index) except -1:
-    return r.path.compile(s.argv[index] if index < s.argc else span_of(NULL, 0))
+    return r.path.compile(s.argv[index] if index < s.argc else span_of(b".", 1))
 
 
 cdef int _select(Request r, int purpose) except -1:
@@ -179,6 +206,7 @@ cdef int _parse(Session s, Request r, int first, int count) except -1:
     set_limits(s, r.parser)
     r.parser.out.used_bytes = r.depth = 0
     for index in range(first, first + count):
+        _check_text(r, s.argv[index])
         r.parser.begin(s.argv[index])
         while r.parser.step(PARSED_BYTES_PER_STEP):
             count_texts(r)
@@ -201,6 +229,8 @@ cdef bint _plan(Session s, Request r) except -1:
 
 
 cdef int _commit(Session s, Request r, int way) except -1:
+    if r.path.count == 0 and _is_followed(r):
+        refuse(UNMATCHED)
     return commit_and_replicate(s, r, way) if _plan(s, r) else 0
 
 
@@ -247,6 +277,7 @@ cdef int _keep_kind(Request r, int kind) except -1:
 
 cdef int _edit_each(Session s, Request r, int kind, action_fn action) except -1:
     _each(s, r, kind, action)
+    _check_repeats(r)
     _keep_kind(r, kind)
     return _commit(s, r, AS_COMMAND)
 
@@ -361,6 +392,7 @@ cdef int _upsert(Request r, bint merging) except -1:
     cdef Py_ssize_t index, mark
     cdef Match *match
     if _has_match(r, False):
+        _check_text(r, content_of(r.path.last_name()))
         editor.add(r.path.last_name(), after(r.path.last_name()) - r.path.last_name())
     mark = editor.data.used_bytes
     buf_append(&editor.data, r.operand, after(r.operand) - r.operand)
@@ -423,7 +455,7 @@ cdef int _set(Session s, Request r) except -1:
     if r.result is None:
         _parse(s, r, 3, 1)
     if xx and not present:
-        return s.reply_null()
+        return _reply_unmatched(s, r)
     _compile(s, r, 2)
     if r.path.first == 0:
         return s.reply_null() if nx and present else _set_root(s, r)
@@ -434,7 +466,7 @@ cdef int _set(Session s, Request r) except -1:
     if not xx:
         _choose_targets(r, nx)
     if r.path.count == 0:
-        return s.reply_null()
+        return _reply_unmatched(s, r)
     s.reply_ok()
     _upsert(r, False)
     return _commit(s, r, AS_COMMAND)
@@ -477,6 +509,20 @@ cdef int _edit_copy(Session s, Request r, int index, dict copies, dict drafts) e
     return 0
 
 
+# RedisJSON selects all paths of a JSON.MSET before it applies the first triple. This check selects the path again.
+cdef int _check_followed_triple(Request r, bint is_key_repeated) except -1:
+    if r.path.count == 0:
+        refuse(UNMATCHED)
+    if not is_key_repeated:
+        return 0
+
+    cdef bint is_present = _has_match(r, True), is_same = False
+    if r.entry != NULL and r.path.is_static and b"[-" not in span_bytes(r.path.text):
+        r.path.select(document_of(r.entry).at, UPSERT)
+        is_same = r.path.count == 1 and _has_match(r, is_present)
+    return _select(r, UPSERT) if is_same else refuse("ERR one of its paths depends on an earlier triple")
+
+
 # Works on copies of the documents, so that an error in any triple changes nothing.
 cdef int _mset(Session s, Request r) except -1:
     cdef dict copies = {}, expiries = {}, freed_bytes = {}, drafts = {}
@@ -505,6 +551,8 @@ cdef int _mset(Session s, Request r) except -1:
             continue
         _select(r, UPSERT)
         _choose_targets(r, False)
+        if _is_followed(r):
+            _check_followed_triple(r, name in copies)
         is_portable &= r.path.is_portable and r.path.count > 0
         _upsert(r, False)
         if _plan(s, r):
@@ -543,6 +591,66 @@ cdef int _keep_outermost(Request r) except -1:
     return 0
 
 
+# The index of the first match at or after this value. The matches are sorted.
+cdef Py_ssize_t _match_from(Request r, const uint8_t *value) noexcept:
+    cdef Py_ssize_t middle, low = 0, high = r.path.count
+    while low < high:
+        middle = (low + high) // 2
+        if r.document + match_at(r.path, middle).at < value:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+# Marks the matches within `target` that merging the patch replaces. True: the patch has a value for one of them.
+cdef bint _mark_replaced(Request r, const uint8_t *target, const uint8_t *patch) except -1:
+    cdef Py_ssize_t index, first = _match_from(r, target + 1), end = _match_from(r, after(target))
+    if first == end:
+        return False
+
+    if kind_of(target) != OBJECT or kind_of(patch) != OBJECT:
+        for index in range(first, end):
+            checkpoint(ITEM_WORK)
+            match_at(r.path, index).depth = GONE
+        return kind_of(target) == ARRAY and kind_of(patch) == ARRAY and count_of(patch) > 0
+
+    cdef Names changes = names_of(patch)
+    cdef const uint8_t *name = content_of(target).at
+    cdef const uint8_t *change
+    cdef bint collides = False
+    while name < after(target):
+        checkpoint(LOOKUP_WORK)
+        change = patch + changes.find(patch, content_of(name))
+        if change != patch:
+            index = _match_from(r, after(name))
+            if index < end and r.document + match_at(r.path, index).at == after(name):
+                match_at(r.path, index).depth = GONE
+                collides |= after(change)[0] != TAG_NULL
+            collides |= _mark_replaced(r, after(name), after(change))
+        name = skip(name, 2)
+    return collides
+
+
+# Drops the matches that the merge into an outer one replaces. The edits of the rest do not overlap.
+cdef int _keep_unreplaced(Request r) except -1:
+    cdef Py_ssize_t index, kept = 0
+    cdef Match *match
+    sort_matches(r.path)
+    for index in range(r.path.count):
+        checkpoint(LOOKUP_WORK)
+        match = match_at(r.path, index)
+        if match.depth != GONE and _mark_replaced(r, r.document + match.at, r.operand) and r.may_refuse:
+            refuse("ERR the patch for one match changes another match within it: merge them one by one")
+
+    for index in range(r.path.count):
+        if match_at(r.path, index).depth != GONE:
+            match_at(r.path, kept)[0] = match_at(r.path, index)[0]
+            kept += 1
+    r.path.count = kept
+    return 0
+
+
 cdef int _merge(Session s, Request r) except -1:
     cdef bint present = _find(s, r, 1, UPSERT)
     _parse(s, r, 3, 1)
@@ -560,16 +668,18 @@ cdef int _merge(Session s, Request r) except -1:
     _select(r, UPSERT)
     _choose_targets(r, False)
     if r.path.count == 0:
-        return s.reply_null()
+        return _reply_unmatched(s, r)
     if r.path.count * r.parser.out.used_bytes > DOCUMENT_BYTES_MAX:
         refuse_size()
 
     s.reply_ok()
-    _keep_outermost(r)  # the edits of nested matches would collide
     if r.path.is_replayed:
+        _keep_outermost(r)
         merge_matches(r)
         return _commit(s, r, AS_COMMAND)
 
+    if r.path.descents > 0:  # otherwise all matches have the same depth
+        _keep_unreplaced(r)
     _upsert(r, True)
     cdef bint has_null = b"null" in span_bytes(s.argv[3])  # valkey-json drops those that RedisJSON stores
     return _commit(s, r, AS_RESULT if has_null and (_has_match(r, False) or r.operand[0] == TAG_NULL) else AS_COMMAND)
@@ -596,6 +706,7 @@ cdef int _delete(Session s, Request r) except -1:
         remove_matches(r)
         return _commit(s, r, AS_REMOVAL)
 
+    _check_repeats(r)
     _keep_outermost(r)
     s.reply_int64(r.path.count)
     if (r.path.count > 0 and match_at(r.path, 0).parent == ABSENT) or _are_all_items(r):  # an emptied document goes with its key
@@ -641,13 +752,22 @@ cdef int _clear(Session s, Request r) except -1:
 
 # --- numbers, booleans and strings -----------------------------------------------------------------------
 
+cdef int _put_large_result(Buf *out, const uint8_t *left, const uint8_t *right, bint multiply) except -1:
+    a, b = int(span_bytes(content_of(left))), int(span_bytes(content_of(right)))
+    result = a * b if multiply else a + b
+    if not INT64_MIN <= result <= UINT64_MAX:
+        refuse("ERR numeric overflow")
+
+    cdef bytes text = b"%d" % result
+    return put_scalar(out, NUMBER, span_in(text))
+
+
 # Appends the result to `out`. It is an integer only if both operands are.
 cdef int _calculate(const uint8_t *left, const uint8_t *right, bint multiply, Buf *out) except -1:
-    cdef int outcome = put_exact_result(out, left, right, multiply)
-    if outcome == EXACT:
+    if put_exact_result(out, left, right, multiply) == EXACT:
         return 0
-    if outcome == OVERFLOWS:
-        refuse("ERR numeric overflow")
+    if is_integer(left) and is_integer(right):
+        return _put_large_result(out, left, right, multiply)
 
     cdef double x = double_of(left, True), y = double_of(right, True), result = x * y if multiply else x + y
     return refuse("ERR result is not a number") if isinf(result) else put_double(out, result)
@@ -693,6 +813,7 @@ cdef int _arithmetic(Session s, Request r) except -1:
     elif not typed:
         r.printer.close(c']', True)
         s.reply_bulk(_filled(&r.printer.out))
+    _check_repeats(r)
     _keep_kind(r, NUMBER)
     return _commit(s, r, AS_RESULT)
 
@@ -704,7 +825,7 @@ cdef int _toggle_one(Session s, Request r, const Match *match, const uint8_t *va
 
 
 cdef int _toggle(Session s, Request r) except -1:
-    _check_arity(s, s.argc <= 3)
+    _check_arity(s, s.argc == 3 or (s.argc == 2 and r.path.is_replayed))
     _open(s, r, 2, UPDATE)
     return _edit_each(s, r, BOOLEAN, _toggle_one)
 
@@ -764,13 +885,64 @@ cdef int _arrinsert(Session s, Request r) except -1:
     return _add_elements(s, r, 4, _insert_one)
 
 
-cdef int _pop_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
+# Records the removal of the element that JSON.ARRPOP takes from this array, and returns it. NULL: the array is empty.
+cdef const uint8_t *_pop_from(Editor editor, const uint8_t *array, int64_t index) except? NULL:
     cdef int64_t count = count_of(array)
     if count == 0:
+        return NULL
+
+    cdef const uint8_t *element = element_at(array, min(from_start(index, count), count - 1))
+    editor.splice(<int32_t> (array - editor.document), element, after(element), Piece(0, 0), -1)
+    return element
+
+
+# Records the pops of all matches within this value, itself included.
+cdef int _pop_within(Request r, Editor editor, const uint8_t *value) except -1:
+    cdef Py_ssize_t at = value - r.document
+    if kind_of(value) == ARRAY and r.popped[at >> 3] >> (at & 7) & 1:
+        _pop_from(editor, value, r.start)
+
+    cdef const uint8_t *item = content_of(value).at
+    while kind_of(value) >= ARRAY and item < after(value):
+        checkpoint(ITEM_WORK)
+        _pop_within(r, editor, item)
+        item = after(item)
+    return 0
+
+
+# An inner array gives its element first, so that no element is in two replies.
+cdef int _reply_after_inner_pops(Session s, Request r, const uint8_t *element) except -1:
+    cdef Editor editor = Editor()
+    editor.memory = r.memory
+    editor.begin(element)
+    _pop_within(r, editor, element)
+    if editor.splices.used_bytes == 0:
+        return _reply_text(s, r, element)
+
+    editor.plan()
+    buf_reserve(&r.parser.out, editor.new_bytes)
+    editor.apply(element, r.parser.out.data)
+    return _reply_text(s, r, r.parser.out.data)
+
+
+cdef int _pop_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
+    cdef const uint8_t *element = _pop_from(r.editor, array, r.start)
+    if element == NULL:
         return s.reply_null()
-    cdef const uint8_t *element = element_at(array, min(from_start(r.start, count), count - 1))
-    r.editor.splice(match.at, element, after(element), Piece(0, 0), -1)
+    if r.popped is not None and kind_of(element) >= ARRAY:
+        return _reply_after_inner_pops(s, r, element)
     return _reply_text(s, r, element)
+
+
+cdef bytearray _match_bits(Request r):
+    cdef Py_ssize_t index, at, len_bytes = (after(r.document) - r.document) // 8 + 1
+    r.memory.add(len_bytes)
+    cdef bytearray bits = bytearray(len_bytes)
+    for index in range(r.path.count):
+        checkpoint(ITEM_WORK)
+        at = match_at(r.path, index).at
+        bits[at >> 3] |= 1 << (at & 7)
+    return bits
 
 
 cdef int _arrpop(Session s, Request r) except -1:
@@ -778,7 +950,11 @@ cdef int _arrpop(Session s, Request r) except -1:
     r.start = _integer_at(s, 3, -1)
     _open(s, r, 2, UPDATE)
     _limit_walk(r)
-    return _edit_each(s, r, ARRAY, _pop_one)
+
+    r.popped = _match_bits(r) if r.path.descents > 0 and r.path.count > 1 else None
+    _edit_each(s, r, ARRAY, _pop_one)
+    r.popped = None
+    return 0
 
 
 cdef int _trim_one(Session s, Request r, const Match *match, const uint8_t *array) except -1:
@@ -795,6 +971,7 @@ cdef int _arrtrim(Session s, Request r) except -1:
         trim_matches(r)
     else:
         _each(s, r, ARRAY, _trim_one)
+    _check_repeats(r)
     _keep_kind(r, ARRAY)
     return _commit(s, r, AS_COMMAND if r.stop == -1 or min(r.start, r.stop) >= 0 else AS_TRIM)
 

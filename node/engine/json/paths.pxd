@@ -29,6 +29,7 @@ cdef bint values_equal(const uint8_t *left, const uint8_t *right, bint typed) ex
 @cython.final
 cdef class Path:
     cdef bint is_replayed  # it comes from a stream, a log or a search, and means what it did in release 0.12 (replay.pyx)
+    cdef bint is_strict  # it comes from a client, so a malformed path is refused even if it has an evident meaning
     cdef bint legacy  # see is_jsonpath
     cdef int first  # the first step, as an index into `ops`; 0: the path is the root
     cdef int last
@@ -49,6 +50,7 @@ cdef class Path:
     cdef Buf frames
     cdef Buf matches
     cdef Py_ssize_t count
+    cdef bint has_repeated  # a value was matched again, and left out
     cdef uint8_t *seen  # a bit for each offset; NULL if duplicates are impossible or wanted
     cdef int64_t work_left
     cdef QueryMemory memory  # None for an index's path, which must not fail for memory-limit

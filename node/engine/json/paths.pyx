@@ -15,6 +15,7 @@ from libc.string cimport memcmp, memset
 from node.engine.json.layout cimport ARRAY, NUMBER, NUMBER_BYTES_MAX, OBJECT, STRING, TAG_ARRAY, after, content_of, count_of, kind_of, skip
 from node.engine.json.text cimport Names, double_of, is_integer, names_of, put_scalar
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
+from node.engine.memory.characters cimport is_digit, is_letter
 from node.engine.memory.checkpoints cimport ITEM_WORK, checkpoint, checkpoint_quietly
 from node.engine.requests.queries cimport count_peak
 from node.engine.memory.span cimport span_equal, span_of, span_to_int64
@@ -120,6 +121,10 @@ cdef inline bint _ends_name(int byte) noexcept:
     return byte < 0 or <uint8_t> byte in b".[]()<>=!'\" |&"
 
 
+cdef inline bint _needs_quotes(uint8_t byte) noexcept:
+    return byte < 128 and not (is_letter(byte) or is_digit(byte) or byte in b"-_`~+#%$^/:")
+
+
 cdef int _constant(Path p, Span text, Py_ssize_t start, const char *reason) except -1:
     try:
         return p.literals.parse(text)
@@ -156,10 +161,13 @@ cdef int _quoted(Path p, int kind) except -1:
 
 
 cdef int _integer(Path p) except? -1:
-    cdef bint negative = _token(p, c'-'), has_sign = negative or _accept(p, c'+')
+    cdef bint negative = _token(p, c'-'), has_sign = negative or (not p.is_strict and _accept(p, c'+'))
     cdef int64_t number = 0
     if not c'0' <= _peek(p) <= c'9':
         return _invalid(p, "expected a digit") if has_sign else <int> OMITTED
+    if p.is_strict and _accept(p, c'0'):  # no digit may follow
+        return 0
+
     while c'0' <= _peek(p) <= c'9':
         number = min(number * 10 + _peek(p) - c'0', <int64_t> INDEX_MAX)
         p.at += 1
@@ -194,20 +202,26 @@ cdef int _selector(Path p) except -1:
     return index
 
 
+cdef int _bare_name(Path p) except -1:
+    cdef Py_ssize_t start = p.at
+    while not _ends_name(_peek(p)):
+        if p.is_strict and _needs_quotes(<uint8_t> _peek(p)):
+            _invalid(p, "a name with this character needs brackets and quotes, as in $['a@b']")
+        p.at += 1
+    if p.at == start:
+        _invalid(p, "expected a name, * or [")
+
+    cdef int op = _add(p, MEMBER, 0)
+    put_scalar(&p.literals.out, STRING, span_of(p.text.at + start, p.at - start))
+    return op
+
+
 cdef int _segment(Path p) except -1:
-    cdef Py_ssize_t start = p.at, end = p.at
     cdef int first, last, other
     if _accept(p, c'*'):
         return _add(p, WILDCARD, 0)
     if not _accept(p, c'['):
-        while end < p.text.len_bytes and not _ends_name(p.text.at[end]):
-            end += 1
-        if end == start:
-            _invalid(p, "expected a name, * or [")
-        p.at = end
-        first = _add(p, MEMBER, 0)
-        put_scalar(&p.literals.out, STRING, span_of(p.text.at + start, end - start))
-        return first
+        return _bare_name(p)
     first = last = _selector(p)
     while _token(p, c','):
         other = _selector(p)
@@ -243,6 +257,9 @@ cdef int _steps(Path p, bint main) except -1:
     cdef int first = 0, last = 0, step
     cdef bint descending = False
     while _peek(p) >= 0 if main else descending or _peek(p) in (c'.', c'['):
+        if p.is_strict and first != 0 and not descending and _peek(p) not in (c'.', c'['):
+            _invalid(p, "expected . or [")
+
         descending = not descending and _accept(p, c'.') and _accept(p, c'.')
         p.descents += descending
         step = _add(p, DESCENT, 0) if descending else _segment(p)
@@ -256,6 +273,9 @@ cdef int _steps(Path p, bint main) except -1:
             _op(p, last).next = step
             last = _op(p, last).other
         last = step
+
+    if p.is_strict and (descending or p.text.len_bytes == 0):  # an application has left out a name
+        _invalid(p, "expected a name, * or [")
     p.last = last
     return first
 
@@ -349,6 +369,8 @@ cdef bint values_equal(const uint8_t *left, const uint8_t *right, bint typed) ex
     cdef Names names = None
     if kind != kind_of(right) or (typed and kind == NUMBER and is_integer(left) != is_integer(right)):
         return False
+    if typed and kind == NUMBER and is_integer(left):  # `_order` rounds those above 2**63
+        return span_equal(content_of(left), content_of(right))
     if kind < ARRAY:
         return _order(left, right) == EQUAL
     if count_of(left) != count_of(right):
@@ -616,6 +638,7 @@ cdef inline int _collect(Path p, Match *found) except -1:
     cdef int32_t bit = found.parent + 1 if found.at == ABSENT else found.at  # parent + 1 is inside a head, so no value has that bit
     if p.seen != NULL:
         if p.seen[bit >> 3] >> (bit & 7) & 1:
+            p.has_repeated = True
             return 0
         p.seen[bit >> 3] |= 1 << (bit & 7)
     if p.count == MATCHES_MAX:
@@ -664,6 +687,7 @@ cdef class Path:
             op += 1
         self.document = document
         self.purpose = purpose
+        self.has_repeated = False
         self.count = self.frames.used_bytes = self.matches.used_bytes = 0
         self.work_left = WORK_MIN + WORK_PER_BYTE * <int64_t> len_bytes
         _forget_seen(self)

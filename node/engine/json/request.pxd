@@ -32,6 +32,7 @@ cdef class Request:
     cdef Key key
     cdef Entry *entry
     cdef const uint8_t *document
+    cdef bint may_refuse  # false for a stream that must be applied as well as possible, such as a log
     # The parsed arguments that the per-match actions use.
     cdef const uint8_t *operand
     cdef Piece piece
@@ -40,6 +41,7 @@ cdef class Request:
     cdef int depth
     cdef int64_t start
     cdef int64_t stop
+    cdef bytearray popped  # JSON.ARRPOP whose matches may nest: a bit for each offset, set for a match
     # The progress of JSON.GET.
     cdef const Span *word  # the next argument
     cdef int path_count
@@ -63,6 +65,8 @@ cdef inline bint may_step(Session s) noexcept:
 
 
 cdef int refuse(const char *text) except -1  # raises CommandError
+# Checks a piece of the text from `at` on, and returns where the next piece begins. Raises CommandError.
+cdef Py_ssize_t check_utf8(Span text, Py_ssize_t at) except -1
 cdef void set_limits(Session s, Parser parser) noexcept
 cdef int begin_get(Request r, const Span *words, Py_ssize_t count) except -1  # parses the options and paths of JSON.GET
 cdef bint get_some(Request r) except -1  # prints a part of the reply to r.printer. True: more follows

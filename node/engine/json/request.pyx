@@ -20,6 +20,9 @@ from node.engine.json.documents import with_type_mark
 from node.engine.memory.checkpoints import in_steps
 from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError
 
+cdef extern from "Python.h":
+    str PyUnicode_DecodeUTF8Stateful(const char *text, Py_ssize_t len_bytes, const char *errors, Py_ssize_t *consumed)
+
 cdef enum:
     STEP_WORK = 49152  # bytes parsed or printed, or values skipped: 0.1 to 0.4 ms
     STEP_COPY_BYTES = 262144
@@ -52,6 +55,22 @@ cdef int refuse(const char *text) except -1:
     raise CommandError(text)
 
 
+cdef Py_ssize_t check_utf8(Span text, Py_ssize_t at) except -1:
+    cdef Py_ssize_t index, piece_bytes = min(text.len_bytes - at, <Py_ssize_t> STEP_WORK)
+    cdef bint is_last = at + piece_bytes == text.len_bytes
+    cdef uint8_t bits = 0
+    for index in range(at, at + piece_bytes):
+        bits |= text.at[index]
+    if bits < 128:
+        return at + piece_bytes
+
+    try:  # a piece that is not the last may end within a character, and is then shortened
+        PyUnicode_DecodeUTF8Stateful(<const char *> text.at + at, piece_bytes, NULL, NULL if is_last else &piece_bytes)
+    except UnicodeDecodeError:
+        refuse("Couldn't parse as UTF-8 string")
+    return at + piece_bytes
+
+
 cdef void set_limits(Session s, Parser parser) noexcept:
     parser.bytes_max, parser.depth_max = DOCUMENT_BYTES_MAX, DEPTH_MAX
     if not s.apply_stream:  # the primary has accepted the write under its own limits
@@ -82,6 +101,8 @@ cdef int begin_get(Request r, const Span *words, Py_ssize_t count) except -1:
             if words == end:
                 refuse("ERR wrong number of arguments for 'json.get' command")
             option[0] = words[0]
+        elif span_is(words[0], "FORMAT"):
+            refuse("ERR FORMAT argument is not supported. The path to a member of this name is .format")
         elif not span_is(words[0], "NOESCAPE"):  # NOESCAPE is ignored: only the escapes that JSON requires are ever written
             r.path_count += 1
             r.as_arrays |= is_jsonpath(words[0])
@@ -90,7 +111,7 @@ cdef int begin_get(Request r, const Span *words, Py_ssize_t count) except -1:
 
 
 cdef int _next_path(Request r) except -1:
-    cdef Span text = span_of(NULL, 0)
+    cdef Span text = span_of(b".", 1)
     while r.path_count > 0:
         text = r.word[0]
         r.word += 1
@@ -200,7 +221,7 @@ def _get_steps(Session s, list words, Pin large, bytes small):
     cdef Span document = span_in(small) if large.block == NULL else value_span(large.block)
     cdef Py_ssize_t mark
     cdef bint unconfirmed = not s.engine.gate.settled
-    r.document = document.at
+    r.document, r.path.is_strict = document.at, True
     begin_get(r, <Span *> <char *> spans + 2, len(words) - 2)
     buf_reserve(&r.printer.out, document.len_bytes * 3 // 2)  # avoids copies on growth; untouched pages are free
     yield
@@ -229,11 +250,15 @@ def _set_steps(Session s, list words, Pin text, Py_ssize_t text_bytes):
     cdef bint asking = s.asking
     cdef bytearray spans = _spans_of(words)
     cdef Span *argv = <Span *> <char *> spans
+    cdef Py_ssize_t checked = 0
     argv[3] = span_of(value_bytes(text.block), text_bytes)
     set_limits(s, r.parser)
     r.parser.begin(argv[3])
     yield
     try:
+        while checked < text_bytes:
+            checked = check_utf8(argv[3], checked)
+            yield
         while r.parser.step(STEP_WORK):
             count_texts(r)
             yield
@@ -243,6 +268,7 @@ def _set_steps(Session s, list words, Pin text, Py_ssize_t text_bytes):
         yield
     r.memory.release()  # the value is in the keyspace's heap now
     r.operand, r.depth, r.value_index, r.value_count = value_bytes(r.result.block), r.parser.depth, 3, 1
+    r.path.is_strict = r.may_refuse = True
     if command.calls > 0:  # do not count the call twice
         command.calls -= 1
         s.engine.counters.commands -= 1

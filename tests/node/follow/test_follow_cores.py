@@ -45,7 +45,7 @@ def filtered(stream: FollowedStream, text: str) -> str:
         ("SET a 1;SET b 1;PING;PUBLISH a 1;REPLCONF GETACK *", "SET a 1"),
         ("MULTI;INCR b;EXEC;MULTI;INCR a;INCR b;EXEC;MULTI;INCR a", "MULTI;INCR a;EXEC"),
         ("MSET b 1 a 2;UNLINK a b", "MULTI;SET a 2;EXEC;MULTI;UNLINK a;EXEC"),
-        ("JSON.MSET a $ [1] b $ 2 a $[0] 3", "MULTI;JSON.MSET a $ [1];JSON.MSET a $[0] 3;EXEC"),
+        ("JSON.MSET a $ [1] b $ 2 a $[0] 3", "JSON.MSET a $ [1] a $[0] 3"),
         ("MSETEX 2 b 1 a 2 PXAT 9", "MSETEX 1 a 2 PXAT 9"),
         ("MSETEX 2 b 1 a 2 KEEPTTL", "MSETEX 1 a 2 KEEPTTL"),
         ("COPY a b;ZUNIONSTORE b 1 a;XGROUP DESTROY a g;XGROUP DESTROY b g", "XGROUP DESTROY a g"),

@@ -32,7 +32,7 @@ GET k $.a[?(@>=$.x&&!(@==4))]; GET k $.a[*][?(@==1)] => [3.0]; [1]
 GET k $.a[?(@.q[?(@==2)])].p; GET k $.a[?(@.q[*]==2)].p => [1]; [1]
 GET k $[?(@.s>'e')].n; GET k $[?(@.n==9)].n => []; [9]
 GET k $.o[?(@!=null)]; GET k $.o[?(@.z!=1)]; GET k $.o[?(@>=@)] => [9,[]]; [9,[],null]; [9,null]
-GET k $.a[1].. => [{"p":1,"q":[2]},[2]]
+GET k $ FORMAT EXPAND => -ERR FORMAT argument is not supported. The path to a member of this name is .format
 GET k $..[0,0] => [1,1,2,2]
 SET k $['\d'] 9223372036854775808; TYPE k ["\\d"] => +OK; integer
 SET k $ref 1; GET k $['$ref'] => +OK; [1]
@@ -57,7 +57,15 @@ CLEAR k $.*; GET k $.* => :4; [0,0,"é",true,[],{}]
 TYPE k $.* => *6 integer number string boolean array object
 NUMINCRBY k $.a[*] 0.5; NUMMULTBY k ..n 2 => [1.5,null,3.5]; 18
 NUMINCRBY k n 9007199254740992 => 9007199254740993
-NUMINCRBY k n 9223372036854775807 => -ERR numeric overflow
+NUMINCRBY k n 9223372036854775807; NUMMULTBY k n -1 => 9223372036854775808; -9223372036854775808
+NUMINCRBY k n 18446744073709551614; NUMINCRBY k n 1 => 18446744073709551615; -ERR numeric overflow
+NUMMULTBY k n -1; NUMMULTBY k n 9223372036854775809 => -1; -ERR numeric overflow
+SET k a [9223372036854775807,9223372036854775808]; ARRINDEX k a 9223372036854775808 => +OK; :1
+SET k $ true; TOGGLE k => +OK; -ERR wrong number of arguments for 'json.toggle' command
+SET k $ [[0,[1,2]]]; ARRPOP k $..*; GET k => +OK; *5 [1] $-1 2 $-1 $-1; [[0]]
+SET k $ {"a":{"a":{}}}; MERGE k $..a {"x":1}; GET k => +OK; +OK; {"a":{"a":{"x":1},"x":1}}
+SET k $ {"a":{"a":{"a":1}}}; MERGE k $..a {"a":null,"x":1}; GET k => +OK; +OK; {"a":{"x":1}}
+MERGE k $..* {"n":2} => -ERR the patch for one match changes another match within it: merge them one by one
 NUMMULTBY k x 2; NUMINCRBY k n 1.0; TYPE k n => 5.0; 2.0; number
 SET k n 19.99; NUMINCRBY k n 0; NUMMULTBY k n 2; GET k n => +OK; 19.99; 39.98; 39.98
 SET k n 0.1; NUMINCRBY k n 0.2; NUMINCRBY k n 1e16 => +OK; 0.30000000000000004; 1e16
@@ -106,8 +114,10 @@ def test_invalid_text_is_refused_with_its_place(ours: Ours) -> None:
 
 
 def test_an_invalid_path_is_refused_with_its_offset(ours: Ours) -> None:
-    ask(ours, "JSON.SET k $ {}")
+    ask(ours, 'JSON.SET k $ {"a":[1,{"a":2}]}')
     for marked in (
+        *("^", "$..^", "..^", "$.a..^", "$[?(@..^)]", "$.a[1]^a", "$.*^a", "$.a^*", "$.a^,b", "$.^{a}"),
+        *("$.a[0^1]", "$.a[^+1]"),
         "$.a[^",
         "$..^.a",
         "$[1^x]",
@@ -117,8 +127,21 @@ def test_an_invalid_path_is_refused_with_its_offset(ours: Ours) -> None:
         "$[?(@.a^=~'x')]",
         "$[?(@.a^]",
     ):
-        reply = ask(ours, f"JSON.DEL k {marked.replace('^', '')}")
-        assert reply.startswith(f"-Error occurred at position {marked.index('^')}, "), marked
+        for command in ("DEL k ^", "SET k ^ 5", "MSET k ^ 5", "MERGE k ^ null", "CLEAR k ^", "GET k ^"):
+            reply = ask(ours, f"JSON.{command.replace('^', marked.replace('^', ''))}")
+            assert reply.startswith(f"-Error occurred at position {marked.index('^')}, "), marked
+    assert ask(ours, "JSON.GET k") == '{"a":[1,{"a":2}]}'
+
+
+@pytest.mark.parametrize("count", [1, 100_000])
+def test_only_utf_8_enters_a_document(ours: Ours, count: int) -> None:
+    valid = ("€" * count).encode()
+    assert ours.call(b"JSON.SET", b"k", b"$", b'{"a":"%b"}' % valid) == b"+OK\r\n"
+
+    for invalid in (b"\xff", b"\xc0\x80", b"\xed\xa0\x80", b"\xe2\x82"):
+        for path, text in ((b"$", b'"%b%b"' % (valid, invalid)), (b"$['%b']" % invalid, b"1")):
+            assert ours.call(b"JSON.SET", b"k", path, text) == b"-Couldn't parse as UTF-8 string\r\n"
+    assert ours.value(b"JSON.GET", b"k") == b'{"a":"%b"}' % valid
 
 
 def test_the_last_duplicate_wins_in_objects_of_any_size(ours: Ours) -> None:
@@ -317,7 +340,7 @@ MSET k $.new {} k $.new.n 1 => SET k $.new {}; SET k $.new.n 1
 MSET k $.items[0].* 0 => SET k $["items"][0] {"id":0,"t":0}
 NUMINCRBY k $.*.n 1 => SET k $["z"]["n"] 2; SET k $["a"]["n"] 2
 NUMINCRBY k $.* 1 => SET k $["price"] 2
-CLEAR k $['z','a'].. => SET k $["z"] {}; SET k $["a"] {}
+CLEAR k $['z','a'] => SET k $["z"] {}; SET k $["a"] {}
 DEL k $.items[0:2] => DEL k $["items"][1]; DEL k $["items"][0]
 MERGE k $.new {"a":null} => SET k $["new"] {"a":null}
 ARRTRIM k $.items 0 -2 => ARRTRIM k $["items"] 0 998

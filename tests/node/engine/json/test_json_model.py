@@ -133,11 +133,29 @@ def merged(target: Any, patch: Any) -> Any:
     return result
 
 
+def inner_pairs(target: Any, patch: Any) -> Iterator[tuple[Place, Any]]:
+    """The places within the target for which the patch has a value, and that value."""
+    if isinstance(target, dict) and isinstance(patch, dict):
+        for name in target.keys() & patch.keys():
+            yield (target, name), patch[name]
+            yield from inner_pairs(target[name], patch[name])
+
+
+def may_collide(places: list[Place], patch: Any) -> bool:
+    """Whether the patch for one match may have a value for another."""
+    matched = {(id(container), key) for container, key in places}
+    pairs = [pair for place in places for pair in inner_pairs(at(place), patch)]
+    if any(value is not None and (id(place[0]), place[1]) in matched for place, value in pairs):
+        return True
+
+    everywhere = [*pairs, *((place, patch) for place in places)]
+    return any(isinstance(at(place), list) and isinstance(value, list) for place, value in everywhere)
+
+
 def write(name: str, places: list[Place], new: Any) -> list[bytes]:  # noqa: C901 (a table)
     """Changes the model, and returns the command's arguments after the path."""
-    if name == "MERGE":
-        inner = {id(at(each)) for place in places for each in subtree(place)}
-        places = [place for place in places if id(place[0]) not in inner]
+    if name == "MERGE":  # an inner match has fewer values, and goes first
+        places = sorted(places, key=lambda place: len(list(subtree(place))))
     if name == "DEL":
         places = sorted(places, key=lambda place: -place[1] if isinstance(place[1], int) else 0)
     for container, key, old in [(*place, at(place)) for place in places]:
@@ -201,8 +219,13 @@ def test_a_write_changes_exactly_the_values_that_its_path_selects(node: Ours, na
         has_empty = name == "ARRINSERT" and any(at(place) == [] for place in places)  # it has no index -1
         if may_insert or has_empty:
             continue
-        arguments = write(name, unique(places), random_value(chance, chance.randrange(3)))
-        node.call(f"JSON.{name}".encode(), b"k", path.encode(), *arguments)
+        new = random_value(chance, chance.randrange(3))
+        may_be_refused = name == "MERGE" and may_collide(places, new)
+        arguments = write(name, unique(places), new)
+        reply = node.call(f"JSON.{name}".encode(), b"k", path.encode(), *arguments)
+        if may_be_refused and reply.startswith(b"-ERR the patch for one match"):
+            assert get(node) == before
+            continue
         if name == "DEL" and places and not at(root):
             assert node.value(b"EXISTS", b"k") == 0
             continue

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from node.engine.requests.followed_stream import applying_session
+from node.engine.requests.followed_stream import REDISJSON_NOTE, applying_session
 from tests.node.engine.json.lines import ask, requests
 from tests.support.oracle import Ours
+from tests.support.protocol import request
 
 # Each line has a document, a write, and the document after it.
 REPLAYED = """
@@ -19,6 +20,11 @@ REPLAYED = """
 [[1],[2]] | DEL k $[?(@<=$[0])] | [[2]]
 {"a":{"n":1}} | NUMINCRBY k $..[?(@==1)] 1 | {"a":{"n":1}}
 [1,[1]] | NUMINCRBY k $..[?(@==1)] 1 | [2,[2]]
+{"a":[1]} | SET k $.a.. 2 | {"a":2}
+[{"a@":1}] | SET k $[+00]a@ 2 | [{"a@":2}]
+true | TOGGLE k | false
+{"a":{"a":{}}} | MERGE k $..a {"x":1} | {"a":{"a":{},"x":1}}
+[9223372036854775808] | NUMINCRBY k $[0] 1 | [9.223372036854776e+18]
 [[1],[1,2]] | SET k $[*][-2] 0 | [[1],[0,2]]
 {"a":1,"$a":2} | SET k $a 3 | {"a":3,"$a":2}
 [{"a":1},{}] | SET k $[*].a 2 | [{"a":2},{"a":2}]
@@ -61,6 +67,12 @@ def test_a_streams_write_means_what_it_did_in_0_12(case: str) -> None:
     assert state_of(replica) == (after, ":4000000000000")
 
 
+def test_a_stream_may_have_the_empty_path_and_any_bytes() -> None:
+    replica = replica_of(request([b"JSON.SET", b"k", b"", b'{"\xff":1,"a":2}']))
+    assert replica.value(b"JSON.DEL", b"k", b"$['\xff']") == 1
+    assert ask(replica, "JSON.GET k") == '{"a":2}'
+
+
 @pytest.mark.parametrize("write", ["SET k $ {}", "MSET k $ {}", 'DEL k; JSON.MERGE k $ {"a":null}'])
 def test_a_streams_new_document_has_no_expiry(write: str) -> None:
     assert state_of(replica_of(requests(f"JSON.SET k $ 1; {EXPIRE}; JSON.{write}"))) == ("{}", ":-1")
@@ -80,6 +92,7 @@ WRITES = """
 SET k PATH [2.50]
 MSET k PATH 1 k $.b[0] 2
 MERGE k PATH null
+MERGE k PATH {"z":1}
 MERGE k PATH {"a":null,"z":1}
 DEL k PATH
 CLEAR k PATH
@@ -94,7 +107,7 @@ ARRTRIM k PATH 1 9
 
 
 @pytest.mark.parametrize(
-    "path", ["$..", "$..a", "$..[0]", "$.*[1,0]", "$.*[::-1]", "$.*.*", "$..[?(@!=1)]", "$.new"]
+    "path", ["$..*", "$..a", "$..[0]", "$.*[1,0]", "$.*[::-1]", "$.*.*", "$..[?(@!=1)]", "$.new"]
 )
 @pytest.mark.parametrize("write", WRITES.strip().splitlines())
 def test_the_effects_of_several_matches_give_the_same_document(ours: Ours, write: str, path: str) -> None:
@@ -116,6 +129,7 @@ def test_the_effects_of_several_matches_give_the_same_document(ours: Ours, write
         'MULTI; JSON.SET k $ {"a":"x","b":1}; JSON.DEL k $[?(@!=1)]; EXEC',
         "JSON.SET k $ [1]; JSON.DEL k $[0]",
         "JSON.DEL k",
+        'JSON.SET k $ {"a":[1]}; JSON.ARRTRIM k a 0 9; JSON.MERGE k $ {}; JSON.MSET k a[0] 2 k b 3 k a[0] 4',
     ],
 )
 def test_a_followed_redisjson_means_what_a_client_does(ours: Ours, lines: str) -> None:
@@ -129,3 +143,32 @@ def test_a_followed_redisjson_means_what_a_client_does(ours: Ours, lines: str) -
     applying_session(follower.engine, has_redisjson=True).feed(requests(lines))
     replica = replica_of(follower.engine.effects.read(offset, 1 << 20))
     assert state_of(follower) == state_of(replica) == state_of(ours)
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        # With json-auto-create-deep-paths, the source has created `x`.
+        *("SET k $.x.y 1", "MERGE k $.x.y 1", "MSET k $.n 2 k $.x.y 1", "NUMINCRBY k $.x.y 1"),
+        *("ARRAPPEND k $.x.y 1", "ARRINSERT k $.x 0 1", 'STRAPPEND k $.x "s"', "SET new $.x 1"),
+        # The source has made the edit twice.
+        *("NUMINCRBY k $.a[0,0] 1", "DEL k $.a[0,0]", "ARRPOP k $['a','a']", "ARRTRIM k $['a','a'] 1 1"),
+        # The source has skipped the second triple.
+        *("MSET k $.x {} k $.x.y 1", "MSET k $.x 1 k $.x 2"),
+    ],
+)
+def test_a_follower_notices_a_write_that_had_another_effect_at_redisjson(write: str) -> None:
+    follower, document = Ours(), '{"n":1,"a":[1,2]}'
+    source = applying_session(follower.engine, has_redisjson=True)
+    source.feed(requests(f"JSON.SET k $ {document}; JSON.{write}"))
+    assert f"refuses the command 'json.{write.split(maxsplit=1)[0].lower()}'" in source.applied_failure
+    assert ask(follower, "JSON.GET k") == document
+
+
+def test_the_log_of_redis_loads_past_such_writes(ours: Ours) -> None:
+    log = ours.connect()
+    log.notes = {REDISJSON_NOTE: True}
+    log.start_applying(0, from_file=True)
+    log.feed(requests('JSON.SET k $ {"a":{"a":1}}; JSON.MSET k $.x.y 1; JSON.MERGE k $..a {"a":2}'))
+    assert not log.applied_failure
+    assert ask(ours, "JSON.GET k") == '{"a":{"a":2}}'
