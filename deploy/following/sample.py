@@ -7,7 +7,12 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Sequence
+import math
+import struct
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from decimal import Decimal
 from typing import Final, NamedTuple
 
 from client.errors import Failed
@@ -26,6 +31,8 @@ TTL_TOLERANCE_MS: Final = 30_000
 SET_NUMBERS_MAX: Final = 32_768
 NUMBERS_MAX: Final = 262_144
 VECTOR_TOLERANCE: Final = 0.02  # of the largest component: two steps of the 8-bit quantization
+# RedisJSON parses a double with an error of one or two units in the last place, and may have done so twice.
+FLOAT_TOLERANCE_ULPS: Final = 4
 # By type: the command for the length, and the one for the contents with its arguments after the key.
 READS: Final[dict[bytes, tuple[str, Words]]] = {
     b"string": ("STRLEN", ("GETRANGE", 0, VALUE_BYTES_MAX)),
@@ -46,6 +53,16 @@ class SampledKey(NamedTuple):
     type: bytes
     large: bool
     elements: tuple[bytes, ...] = ()  # of a vector set: those whose vectors are compared
+
+
+class Digest(NamedTuple):
+    """A value's hash. The numbers of a JSON document stand beside it, because servers round them."""
+
+    hash: bytes
+    numbers: tuple[int | float, ...] = ()
+
+    def matches(self, other: Digest) -> bool:
+        return self.hash == other.hash and all(map(_is_same_number, self.numbers, other.numbers, strict=True))
 
 
 async def choose(source: Layout, count: int) -> list[SampledKey]:
@@ -104,7 +121,7 @@ async def differences(old: Layout, new: Layout, keys: Sequence[SampledKey]) -> l
         shorter_ms, longer_ms = sorted((old_ttl_ms, new_ttl_ms))
         if shorter_ms == -2 and 0 <= longer_ms < TTL_TOLERANCE_MS:  # it expired between the reads
             continue
-        if old_digest != new_digest:
+        if not old_digest.matches(new_digest):
             if key.type != b"hash" or await _lasting_fields_differ(old, new, key):
                 found.append(f"key {repr(key.name[:80])[1:]} differs")
         elif shorter_ms < 0 <= longer_ms or longer_ms - shorter_ms > TTL_TOLERANCE_MS:
@@ -177,7 +194,7 @@ def _lasting_keys(side: Layout) -> int:
     return sum(int(each["keys"]) - int(each["expires"]) for each in figures)
 
 
-async def _read(side: Layout, keys: Sequence[SampledKey]) -> dict[SampledKey, tuple[bytes, int]]:
+async def _read(side: Layout, keys: Sequence[SampledKey]) -> dict[SampledKey, tuple[Digest, int]]:
     """The digest and the PTTL of each key."""
     batches: dict[tuple[int, int], list[SampledKey]] = {}
     for key in keys:
@@ -209,9 +226,10 @@ def _owner(side: Layout, key: SampledKey) -> int:
     return next((at for at, (first, last) in runs if first <= slot <= last), 0)
 
 
-def _digest(kind: bytes, size: Reply, value: Reply) -> bytes:
-    """Equal for equal values, whatever order and number format the server replies in."""
+def _digest(kind: bytes, size: Reply, value: Reply) -> Digest:
+    """Those of equal values match, whatever order and number format the server replies in."""
     normal: object = (size, value)
+    numbers: list[int | float] = []
     match kind, value:
         case b"string", bytes(text) if text.startswith(b"HYLL"):  # equal HyperLogLogs have many encodings
             normal = b"HYLL"
@@ -222,8 +240,42 @@ def _digest(kind: bytes, size: Reply, value: Reply) -> bytes:
         case b"zset", list(words):  # adding 0.0 turns -0 into 0
             normal = words[::2], [float(each) + 0.0 for each in words[1::2] if isinstance(each, bytes)]
         case b"ReJSON-RL", bytes(text):
-            normal = json.dumps(json.loads(text.decode(errors="replace"), parse_int=float), sort_keys=True)
-    return hashlib.sha256(repr(normal).encode()).digest()
+            ordered = json.dumps(json.loads(text.decode(errors="replace")), sort_keys=True)
+
+            def set_aside(number: str) -> int:
+                numbers.append(json.loads(number))
+                return 0
+
+            normal = json.dumps(json.loads(ordered, parse_int=set_aside, parse_float=set_aside))
+    return Digest(hashlib.sha256(repr(normal).encode()).digest(), tuple(numbers))
+
+
+def _is_same_number(one: float, other: float) -> bool:
+    if one == other:
+        return True
+    if max(abs(one), abs(other)) > sys.float_info.max or (isinstance(one, int) and isinstance(other, int)):
+        return False
+    if abs(one - other) <= FLOAT_TOLERANCE_ULPS * math.ulp(one):
+        return True
+
+    # RedisJSON packs an array into narrower floats if that loses nothing, and then prints fewer digits.
+    short, exact = sorted((float(one), float(other)), key=_digit_count)
+    return _digit_count(short) < _digit_count(exact) and exact in _narrowed(short)
+
+
+def _digit_count(number: float) -> int:
+    return len(Decimal(repr(number)).normalize().as_tuple().digits)
+
+
+def _narrowed(number: float) -> Iterator[float]:
+    """The number as a float of 32 bits, as one of 16 bits, and as a bfloat16."""
+    for code in "fe":
+        with suppress(OverflowError):
+            yield struct.unpack(code, struct.pack(code, number))[0]
+
+    fraction, exponent = math.frexp(number)
+    with suppress(OverflowError):
+        yield math.ldexp(round(fraction * 256), exponent - 8)
 
 
 async def _ask(side: Layout, node: NodeView, database: int, commands: Sequence[Words]) -> list[Reply]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import trio
@@ -22,6 +23,7 @@ PROBE_S: Final = 0.05
 WEAK_FENCE: Final = "weak-fence"
 BRIDGE_HINT: Final = "--back --through BRIDGE (docs/start/migration.md)"
 FENCED_SOURCE: Final = "fenced-source"
+DEEP_PATHS: Final = "json-auto-create-deep-paths"
 
 
 def weak_fence(old: Layout) -> list[Finding]:
@@ -81,6 +83,12 @@ async def check_switch_source(source: Layout) -> list[Finding]:
             " sync. Set lua-replicate-commands yes there"
         )
         found.append(Finding(text, name="verbatim-scripts", blocks=True))
+    if "yes" in await for_each(range(len(source.nodes)), partial(config_of, source, DEEP_PATHS)):
+        text = (
+            f"the JSON writes of {source.side} create missing parents, and those of Grapevine do not, so the"
+            f" copy would differ. Let the application create them, and set {DEEP_PATHS} no there"
+        )
+        found.append(Finding(text, name="json-deep-paths", blocks=True))
     return found
 
 

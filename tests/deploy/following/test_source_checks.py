@@ -165,6 +165,25 @@ def test_equal_vector_sets_compare_equal_and_attributes_count(option):
         assert trio.run(compare) == ["key 'v' differs in the element 'e7'"]
 
 
+def test_documents_differ_only_by_more_than_redisjson_rounds():
+    # RedisJSON misses a last bit, and prints a packed float with fewer digits.
+    same = {"0.10000000149011612": "0.1", "0.0999755859375": "0.1", "1": "1.0"}
+    same["1767134364.2441125"] = "1767134364.2441123"
+    different = {"1767134364.24411": "1767134364.24412", "3.0": "3.001", "0": "false", "1": '"1"'}
+    different |= {"9007199254740993": "9007199254740992", "[1,2]": "[2,1]"}
+
+    with NodeServer() as one, NodeServer() as other:
+
+        async def compare():
+            old, new = [await survey(Side((at(each.port),))) for each in (one, other)]
+            return await differences(old, new, await choose(old, 5))
+
+        for ours, theirs in [*same.items(), *different.items()]:
+            ask(one.port, f'JSON.SET k $ {{"a":[{theirs}],"b":2}}')
+            ask(other.port, f'JSON.SET k $ {{"b":2,"a":[{ours}]}}')
+            assert trio.run(compare) == ([] if same.get(ours) == theirs else ["key 'k' differs"]), ours
+
+
 def test_status_and_console_give_one_verdict(new, follow, tmp_path, capsys):
     def verdicts():
         views = trio.run(discover, at(new))[1]
