@@ -2,6 +2,7 @@
 from libc.stdint cimport int64_t
 
 from node.engine.memory.buf cimport Buf
+from node.engine.sockets.arrivals cimport Arrivals
 from node.engine.sockets.connections cimport Connections
 from node.engine.requests.engine cimport PAUSE_NONE, PAUSED_BY_FAILOVER
 from node.engine.requests.session cimport Session, waits_briefly
@@ -33,7 +34,8 @@ cdef class Outflow(Connections):
     cdef int64_t _skipped_warnings
     cdef public bint throttled  # writers wait for a replica (node/replication/throttling.py)
     cdef dict _waiting_writers  # session -> its `command_count` when it began to wait in line; the longest waiting first
-    cdef dict _withheld  # client whose replies wait for the next lease -> the error that it gets if none comes, or None
+    cdef Arrivals _arrivals
+    cdef dict _withheld  # client whose replies wait, as for the next lease -> the error that it gets if none comes, or None
 
     cdef int _lend(self, Session session) noexcept
     cdef int _take_back(self, Session session) noexcept

@@ -31,7 +31,7 @@ from node.engine.sockets.kept_replies cimport keep_sent, kept_memory_bytes
 from node.engine.sockets.leaving cimport outlasts_close
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
 from node.engine.requests.replies cimport GATHERED
-from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
+from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session, waits_briefly
 from node.engine.memory.span cimport Span, span_bytes
 from node.engine.sockets.tcp_state cimport TIOCOUTQ, queued_bytes
 from node.engine.sockets.tls cimport EPROTO, TLS_RECORD_BYTES, tls_problem, tls_send, tls_send_pieces
@@ -128,9 +128,22 @@ cdef inline bint _worth_compacting(Session session) noexcept:
     return session.out_sent > max(1 << 20, rest_bytes)
 
 
+# Records the place of a stalled session among the others.
+cdef int _note_place(Outflow outflow, Session session) except -1:
+    if waits_in_line(outflow, session) and outflow._waiting_writers.get(session) != session.command_count:
+        outflow._waiting_writers.pop(session, None)
+        outflow._waiting_writers[session] = session.command_count
+
+    # A throttle lets only a few writes pass at a time, so there the connections take turns instead.
+    if not (outflow.throttled or waits_briefly(session)) and is_client(session):
+        outflow._arrivals.note(session)
+    return 0
+
+
 cdef class Outflow(Connections):
     def __cinit__(self):
         self._waiting_writers = {}
+        self._arrivals = Arrivals()
         self._withheld = {}
 
     def __dealloc__(self):
@@ -168,9 +181,8 @@ cdef class Outflow(Connections):
             return 0
         self.census.note(session)
 
-        if waits_in_line(self, session) and self._waiting_writers.get(session) != session.command_count:
-            self._waiting_writers.pop(session, None)
-            self._waiting_writers[session] = session.command_count
+        if session.stalled:
+            _note_place(self, session)
 
         if (
             session.out.used_bytes > session.out_sent

@@ -86,7 +86,7 @@ def boottime_ms():
 
 # Whether there is work that no socket event will report.
 cdef inline bint _has_work(Pump pump) except -1:
-    if pump.engine.waiting_for_room is not None or (pump.tunnels.count and pump.tunnels.have_work()):
+    if pump.engine.waiting_for_room is not None or pump._arrivals.is_due or (pump.tunnels.count and pump.tunnels.have_work()):
         return True
     return len(pump._ready) > 0 or len(pump._unfinished) > 0 or len(pump._deferred) > 0 or len(pump._unsent) > 0
 
@@ -196,7 +196,47 @@ cdef int _resume_in_turn(Pump pump) except -1:
         in_turn += [each for each in pump._waiting_writers if each in queued]
         pump._ready.clear()
         pump._ready.extend(in_turn)
-    return 0
+    return pump._arrivals.begin_round()
+
+
+cdef int _resume_if_eased(Pump pump) except -1:
+    if not pump.engine.take_eased():
+        return 0
+    if pump.engine.waiters.count:
+        pump.engine.waiters.touch_all(-1)
+    return _resume_in_turn(pump)
+
+
+# Runs what a pause has held, in the order of its arrival. Returns False if the rest needs another turn.
+cdef bint _run_arrivals(Pump pump) except -1:
+    cdef int64_t deadline_us = clock_us(CLOCK_BOOTTIME) + TURN_US
+    cdef Py_ssize_t later_bytes = 0
+    cdef Session session
+    while not pump._is_overtime and clock_us(CLOCK_BOOTTIME) < deadline_us:
+        session = pump._arrivals.next_read(&later_bytes)
+        if session is None:
+            return True
+
+        try:
+            _run_all_but(pump, session, later_bytes)
+        except MemoryError as error:
+            pump._starve(session, error)
+        if not (session.more or session.stalled):
+            pump._arrivals.end_turn(session)
+    return False
+
+
+# Runs a resumed session's input, except for its last bytes. The session stays in `_ready` for those.
+cdef int _run_all_but(Pump pump, Session session, Py_ssize_t later_bytes) except -1:
+    cdef Py_ssize_t len_bytes = max(session.inbuf.used_bytes - session.in_at - later_bytes, 0)
+    cdef Py_ssize_t consumed_bytes
+    session.waits_for_halt = False
+    pump._begin_slice(session)
+
+    consumed_bytes = session.process(session.inbuf.data + session.in_at, len_bytes, pump.commands_per_turn)
+    if session.fd >= 0:
+        session.in_at += consumed_bytes
+    return pump._after(session)
 
 
 cdef Py_ssize_t _unread_bytes(Session session) noexcept:
@@ -465,6 +505,7 @@ cdef class Pump(Inflow):
         cdef int handled
         cdef bint does_long_work = self._unfinished and self._catch_up_until_ms == 0
         cdef bint is_behind
+        cdef bint is_in_arrears
         cdef int64_t deadline_us
         cdef Engine engine = self.engine
         cdef Poller poller = self.poller
@@ -507,6 +548,10 @@ cdef class Pump(Inflow):
         self._lease_ran = engine.monotonic_ms < engine.lease_until_ms
         handled = count
 
+        # A new request must not find a pause over while the clients that it has held still wait for the next tick.
+        if self._arrivals.reads:
+            _resume_if_eased(self)
+
         # Serve the clients that wait for a key or a time.
         if engine.waiters.count and engine.waiters.due:  # keys that changed outside of client commands
             engine.serve_waiters()
@@ -519,7 +564,11 @@ cdef class Pump(Inflow):
         # Go on with the work that earlier turns have left.
         self._turn_number += 1
         self._turn_is_long = self._catch_up_until_ms != 0
-        if self._ready or does_long_work:
+        is_in_arrears = self._arrivals.is_due and not _run_arrivals(self)
+        if is_in_arrears:  # newer requests wait. The next poll repeats their events
+            poller.wake()
+            self._others_due = True
+        elif self._ready or does_long_work:
             handled += self._run_ready(self._ready, WOKEN_US)
             if self._unfinished and self._catch_up_until_ms == 0:
                 self._read_clocks()
@@ -535,7 +584,8 @@ cdef class Pump(Inflow):
             deadline_us = self._read_clocks() + TURN_US  # a pipeline of slow commands must not use up the others' time
 
         # Serve the new requests, and send what they have produced.
-        handled += self._serve_events(events, count, deadline_us)
+        if not is_in_arrears:
+            handled += self._serve_events(events, count, deadline_us)
         if self._catch_up_until_ms != 0:
             is_behind = self._ready or self._deferred or count == EVENTS_PER_TURN
             if engine.monotonic_ms >= self._catch_up_until_ms or not is_behind:
@@ -770,10 +820,9 @@ cdef class Pump(Inflow):
         for session in beyond_backlog(self._leaving):
             self.close(session, BACKLOG_FULL)
 
-        eased = self.engine.take_eased()
+        self._arrivals.forget_done()
+        _resume_if_eased(self)
         if self.engine.waiters.count:
-            if eased:
-                self.engine.waiters.touch_all(-1)
             self.engine.review_waiters()
             if self.engine.waiters.due:
                 self.interrupt()  # a turn serves them, because a long command cannot halt here
@@ -781,8 +830,6 @@ cdef class Pump(Inflow):
         for session in list(self._newcomers):
             if self.engine.monotonic_ms - max(session.created_ms, self._behind_ms) > self.handshake_ms:
                 self.close(session, "it began no TLS connection in time")
-        if eased:
-            _resume_in_turn(self)
         if self.idle_timeout_s > 0:
             _close_idle(self)
 
