@@ -32,6 +32,7 @@ from gossip.proposal import VALUE_BYTES_MAX
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX
 from node.acl.member_login import ALL_RIGHTS, is_own, login_problem
+from node.acl.recent_changes import RecentChanges
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
 from node.acl.user_batch import WAITING, UserBatch
 from node.acl.user_lines import RULE_FOR_ABSENT, lines_by_name
@@ -81,6 +82,7 @@ class ClusterUsers:
         self._logged_problem = ""
         self._loading = trio.Lock()
         self._batches: set[UserBatch] = set()
+        self._recent = RecentChanges()
         users.cluster = self
         users.set_unconfirmed(True)
         service.on_exchange = lambda: when_open(self._on_exchange)
@@ -144,6 +146,7 @@ class ClusterUsers:
             self._users.remove(name for name in listed - decided.keys() if self._known[name])
         for name, rules in decided.items():
             if self._known.get(name) != rules:
+                self._note_change(name, is_deleted=not rules)
                 if rules:
                     put(self._account(name, rules))
                 else:
@@ -153,6 +156,11 @@ class ClusterUsers:
         self._known = decided
         self._users.decided = frozenset(decided)
         self._users.return_to_member_user()
+
+    def _note_change(self, name: str, *, is_deleted: bool) -> None:
+        former = self._users.accounts.get(name)
+        if former is not None or not is_deleted:
+            self._recent.note(former or self._users.new_account(name), trio.current_time())
 
     async def run(self) -> None:
         """Applies the cluster's decisions as they arrive, until cancelled."""
@@ -240,8 +248,30 @@ class ClusterUsers:
                 await self._ask_members(
                     name, _register_value(account.changed(joined_selectors(rules), self.catalogue))
                 )
-        await self._decide(name, partial(self._changed, name, rules))
+
+        known = self._users.accounts.get(name) or self._users.new_account(name)
+
+        def change(present: str | None) -> str:
+            if present and any(self._leads_to(each, rules, present) for each in (known, self._former(name))):
+                return present  # a second run would repeat a selector, or miss the password to remove
+            return self._changed(name, rules, present)
+
+        await self._decide(name, change)
+        if self._leads_to(self._former(name), rules, self._known.get(name, "")):
+            self._recent.forget(name)
         return OK
+
+    def _former(self, name: str) -> Account | None:
+        """See recent_changes.py. A router stands for the cluster, so its clients ask no other member."""
+        is_node = self._service.topology.members[self._service.id].kind == "node"
+        return self._recent.former(name, trio.current_time()) if is_node else None
+
+    def _leads_to(self, account: Account | None, rules: Sequence[str], decided: str) -> bool:
+        """Whether these rules make the decided user out of this account."""
+        try:
+            return account is not None and _register_value(self._with_rules(account, rules)) == decided
+        except ChangeRefused:
+            return False
 
     async def delete(self, names: Sequence[str]) -> Reply:
         """ACL DELUSER for all members. Returns the number of users deleted.
@@ -262,7 +292,12 @@ class ClusterUsers:
         batch = UserBatch(dict.fromkeys(filter(_fits_register, names), ""), self._known)
         await self._decide_all(batch)
         batch.check_complete()
-        return sum(name in here if rules is None else bool(rules) for name, rules in batch.replaced.items())
+
+        count = 0
+        for name, rules in batch.replaced.items():
+            count += name in here if rules is None else bool(rules) or self._former(name) is not None
+            self._recent.forget(name)
+        return count
 
     async def check_password(self, password: str) -> None:
         """Raises ChangeRefused if this `requirepass` would lock a member out."""

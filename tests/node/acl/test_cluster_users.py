@@ -7,6 +7,7 @@ import trio
 
 from gossip.register import ChangeRefused
 from node.acl.cluster_users import CATCH_UP_S, CONFIRM_S
+from node.acl.recent_changes import KEPT_S
 from node.acl.rules import Account, RuleError, joined_selectors
 from tests.node.acl.parts import Member, client, valid_passwords
 
@@ -21,6 +22,28 @@ async def test_a_change_builds_on_what_the_cluster_decided_and_holds_at_once():
     assert (valid_passwords(member.node, "app"), member.node.users.decided) == ("c", {"app"})
     assert await member.users.delete(["app", "app", "none"]) == 1
     assert list(member.node.users.accounts) == ["default"]
+
+
+async def test_a_change_that_another_node_has_made_is_answered_once_as_its_own(autojump_clock):
+    member = Member()
+    for rules in (["on", ">a", ">b"], ["<a"], ["(~extra", "+get)"]):
+        other = Member()
+        other.decide(**member.topology.users)
+        await other.users.set_user("app", rules)
+        member.decide(**other.topology.users)
+        member.users.apply_register()
+
+        await member.users.set_user("app", rules)
+        assert member.topology.users == other.topology.users
+    with pytest.raises(ChangeRefused, match="password"):
+        await member.users.set_user("app", ["<a"])
+
+    for wait_s, counts in ((0, [1, 0]), (KEPT_S, [0, 0])):
+        await member.users.set_user("app", ["on"])
+        member.decide(app="")
+        member.users.apply_register()
+        await trio.sleep(wait_s)
+        assert [await member.users.delete(["app"]) for _ in counts] == counts
 
 
 @pytest.mark.parametrize(("name", "rule"), [("shop", "~shop\u00a0allkeys"), ("shop\u00a0on", "on")])
