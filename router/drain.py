@@ -5,6 +5,8 @@
        a job that it has just got, and loses it if that fails.
     3. Each client is closed in its next pause between requests, because a client repeats its whole pipeline
        if a part of it is unanswered. Rate limits are suspended, so that the pause comes soon.
+       A gap between two pieces of a long pipeline looks like a pause. So such a client gets no reply until it
+       has stopped sending. It cannot begin its next pipeline before that.
     4. Nothing more is read. The remaining clients are closed when their requests so far are answered.
 
 A closed socket stays until its client has the replies. Unread input would otherwise reset the connection.
@@ -40,6 +42,7 @@ log = logging.getLogger("grapevine.router")
 
 STEP_S: Final = 0.02
 READ_S: Final = 0.2  # for a client that sends on, and that may discard its unread replies at a reset
+WITHHELD_BYTES_MAX: Final = 1 << 20  # with more, the client's requests would soon wait for its replies
 STOPPING: Final = "the server is stopping"
 POPS: Final = frozenset(spec.name for spec in all_commands() if {"blocking", "write"} <= set(spec.flags))
 AFTER_WRITES: Final = frozenset({"wait", "waitaof"})  # a retry would repeat the write ahead of them
@@ -62,6 +65,7 @@ class Drain:
         self._reads = True  # until the last step
         self._pools: set[Pool] = set()  # they take no pops
         self._held: set[Client] = set()  # their next request is a pop
+        self._withheld: set[Client | Carried] = set()  # their pipeline may go on
         self._relayed_workers: set[Carried] = set()
         self._relayed_bytes: dict[Carried, int] = {}  # each relayed client's input at the last look
         self._hung_up: dict[socket.socket, float] = {}  # and since when
@@ -98,6 +102,7 @@ class Drain:
             self._pump.on_hang_up = None
             if count := len(self._clients()):
                 log.warning("stopping with %d clients that await replies; see shutdown-timeout", count)
+            self._answer_begun_pipelines()
             for sock in self._hung_up:
                 sock.close()
 
@@ -119,6 +124,7 @@ class Drain:
                         treat(client)
                     else:  # it is only redirected
                         client.close_after_reply(STOPPING)
+                self._send_withheld()
                 await trio.sleep(STEP_S)
                 self._close_slow_readers()
                 self._close_sockets()
@@ -141,6 +147,13 @@ class Drain:
             if client in self._relayed_workers and not client.input_ended:
                 self._pump.end_input(client)
         elif client.last_command in POPS and _is_blocked(client):
+            self._end_wait(client)
+
+    def _end_wait(self, client: Client) -> None:
+        """Ends a blocking command: with the connection, or as at its timeout if that would repeat a write."""
+        if client.node_wait is not None and client.would_repeat_write:
+            client.node_wait.unblock(False)
+        else:
             self._pump.end_input(client)
 
     # --- all clients ----------------------------------------------------------------------------------
@@ -152,7 +165,7 @@ class Drain:
 
         may_wait_on = self._reads and client.last_command in AFTER_WRITES
         if _is_blocked(client) and not may_wait_on:
-            self._pump.end_input(client)
+            self._end_wait(client)
         else:
             client.on_drained = self._close_in_pause
             self._close_in_pause(client)
@@ -162,26 +175,60 @@ class Drain:
         if client.waits_for_limit:
             suspend_limits(client.engine)
             return
+        if self._awaits_piece(client):
+            self._withhold(client)
+            return
+
         if client in self._held or client.stalled:  # the request that waits has not begun
-            pauses = not (client.in_flight or client.retry_count)
-        else:
-            has_begun = client.in_transaction or client.is_watching or client.query_buffered_bytes
-            goes_on = self._reads and (has_begun or unread_bytes(client.fd))
-            pauses = not (goes_on or self._pump.works_for(client))
-        if pauses:
+            if not (client.in_flight or client.retry_count):
+                self._pump.dismiss(client, STOPPING)
+            return
+
+        has_begun = client.in_transaction or client.is_watching or client.query_buffered_bytes
+        goes_on = self._reads and (has_begun or unread_bytes(client.fd))
+        if not (goes_on or self._pump.works_for(client)):
             client.close_after_reply(STOPPING)
 
     def _end_relayed(self, client: Carried) -> None:
         """The node answers what it has received, withdraws a waiting pop, and closes."""
         pauses = self._relayed_bytes.get(client) == client.input_bytes and not unread_bytes(client.fd)
         self._relayed_bytes[client] = client.input_bytes
-        is_due = pauses or not self._reads
-        if is_due and not client.input_ended:
+        if self._awaits_piece(client):
+            self._withhold(client)
+        elif (pauses or not self._reads) and not client.input_ended:
             self._pump.end_input(client)
+
+    def _awaits_piece(self, client: Client | Carried) -> bool:
+        return self._reads and client.may_send_more and not client.closing
+
+    def _withhold(self, client: Client | Carried) -> None:
+        if client.output_pending_bytes <= WITHHELD_BYTES_MAX:
+            self._withheld.add(client)
+            self._pump.withhold_replies(client)
+
+    def _send_withheld(self) -> None:
+        """Sends the replies to each pipeline that has ended, once its client can begin no other."""
+        for client in list(self._withheld):
+            if isinstance(client, Carried):  # only the end of its input keeps it from its next pipeline
+                goes_on = not (client.input_ended or client.closing)
+            else:
+                goes_on = self._awaits_piece(client) and not client.leaves
+            if not goes_on or client.output_pending_bytes > WITHHELD_BYTES_MAX:
+                self._withheld.remove(client)
+                self._pump.send_withheld(client)
+
+    def _answer_begun_pipelines(self) -> None:
+        """The router stops now. Where a write has run, the requests that still wait get errors."""
+        for client in self._clients():
+            if uses_proxy(client) and client.would_repeat_write:
+                self._pump.give_up(client, STOPPING)
+        self._pump.send_now()
 
     def _close_slow_readers(self) -> None:
         now_s = trio.current_time()
-        behind = (each for each in self._clients() if each.output_pending_bytes)
+        behind = (
+            each for each in self._clients() if each.output_pending_bytes and each not in self._withheld
+        )
         self._behind = {each: self._behind.get(each, now_s) for each in behind}
 
         for client, since_s in self._behind.items():

@@ -42,12 +42,13 @@ class Outages:
     def closes(self, client: Client, reply: bytes) -> bool:
         """Whether the client is to be closed in place of this encoded reply.
 
-        Tools and cluster clients understand the error, and memcached has SERVER_ERROR for it.
+        Tools and cluster clients understand the error, and memcached has SERVER_ERROR for it. A library
+        whose pipeline has an answered write would resend that after a close.
         """
         if not reply.startswith(OUTAGE_ERRORS) or isinstance(client, MemcachedClient):
             return False
         uses_other_shards = client.home < 0 and self._serves_in_part
-        return is_application(client) and not uses_other_shards
+        return is_application(client) and not (uses_other_shards or client.would_repeat_write)
 
     @property
     def _serves_in_part(self) -> bool:

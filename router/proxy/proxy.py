@@ -56,11 +56,12 @@ node/cluster/election.py says what a failover does to acknowledged writes.
        test_a_write_is_not_resent_after_ask
        test_a_refusal_of_the_second_attempt_does_not_deny_the_first
 
-5. Before the router closes a client, it delivers the reply to every write that has run, since a library would
-   send that again. It first stops taking requests (node/engine/proxy/pump.pyx, router/drain.py). A lost
-   request with such replies behind it gets an error, so that they can pass.
+5. After a close, a library resends its whole pipeline. So once a write of a pipeline has run, the router
+   answers all of it: a request that is lost, or that no node serves, gets an error in place of the close.
+   If the router must close the client, it first stops taking requests (node/engine/proxy/pump.pyx), or waits
+   for the pipeline's end (router/drain.py).
      tests/router/proxy/test_last_replies.py
-       test_no_reply_stays_behind_a_missing_one
+       test_a_pipeline_with_a_write_that_has_run_is_answered_whole
      tests/router/test_drain.py
        test_new_clients_are_refused_and_the_reply_in_flight_arrives
 
@@ -134,6 +135,7 @@ from node.engine.proxy.backends import Backend, Pool
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
 from node.engine.proxy.memcached_client import MemcachedClient
+from node.engine.proxy.pipeline import OUTCOME_UNKNOWN
 from node.engine.proxy.pump import ProxyPump
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, CommandError, Failure
@@ -654,20 +656,22 @@ class Proxy:
                 reply = error.reply
             except Doubtful as error:
                 client.finish(error.reply)
-                client.close_after_reply(str(error))
+                self._pump.dismiss(client, str(error))
                 return
             except WaitsOn:
                 return
             except Broken:
-                client.close_after_reply(NODE_BROKE)
-                return
+                if not client.would_repeat_write:
+                    self._pump.give_up(client, NODE_BROKE)
+                    return
+                reply = OUTCOME_UNKNOWN
             except Exception:  # a bug must fail only this request, not the router
                 log.exception("%s broke", name)
                 reply = b"-ERR internal error: the log has the details\r\n"
 
             # An administrator's command keeps its error, which says what became of the change.
             if self.outages.closes(client, reply) and "admin" not in commands_by_name()[name].flags:
-                client.close_after_reply(reply[1:-2].decode("latin-1"))
+                self._pump.give_up(client, reply[1:-2].decode("latin-1"))
                 return
 
             client.finish(reply)

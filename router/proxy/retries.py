@@ -5,7 +5,7 @@ their keys (departures.pyx), and those that were lost with a connection are not 
 
 A refused request was not executed, so it can be resent. After a broken connection, only the requests that
 may run twice are resent (repeats.py); any other ends the client's connection, as it would without a router.
-But if writes have run behind it, it gets an error, because after a close the client would repeat those.
+But if another write of its pipeline has run, it gets an error, because a close makes the client repeat that.
 
 A request that may have caused the failure gets an error instead. That is a suspect (suspect_requests.py), or
 any request that was in flight on two connections that broke. Clients retry after a closed connection, but not
@@ -383,8 +383,10 @@ class Retries:
                     links, each.slot, request, count, after=each.why, since_ms=client.retry_ms
                 )
         except Broken:
-            self._pump.give_up(client, NODE_BROKE)
-            return False
+            if self._pump.has_left(client) or not client.would_repeat_write:
+                self._pump.give_up(client, NODE_BROKE)
+                return False
+            reply = OUTCOME_UNKNOWN
         if not client.closing:
             self._answer(client, each, reply)
             if request is not each.request:  # the node may not track the key
@@ -410,7 +412,7 @@ class Retries:
         final = _final(requests, errors)
         unexplained = final - errors.keys()
         unknown = {each.number for each in requests if each.why == UNKNOWN and each.number in unexplained}
-        if unknown and not client.has_waiting_replies:
+        if unknown and not client.would_repeat_write:
             self._pump.give_up(client, NODE_BROKE)
             return False
 
@@ -439,7 +441,7 @@ class Retries:
         keeps_error = is_in_batch(client, each.number) or (
             client.is_gathered(each.number) and _is_admin(each.request)
         )
-        if not keeps_error and self._outages.closes(client, reply) and not client.has_waiting_replies:
+        if not keeps_error and self._outages.closes(client, reply):
             self._pump.give_up(client, reply[1:-2].decode("latin-1"))
         else:
             client.answer(each.number, reply)
@@ -620,4 +622,4 @@ def final_reply(replies: Sequence[bytes]) -> bytes:
 
 
 class Broken(Exception):
-    """A request has no reply, and must not be sent again. Its client is closed."""
+    """A request has no reply, and must not be sent again. Its client is closed, or gets an error."""

@@ -151,6 +151,7 @@ def test_while_slots_move(playing):
 def test_while_node_connections_break(playing):
     playing.play(one_seed(3), ["cut_request", "cut_reply"] * 40, batches=10)
     assert playing.counts["unknown outcomes"]
+    assert playing.counts["errors in pipelines"]
 
 
 @pytest.mark.long

@@ -12,6 +12,7 @@ import trio
 from client.ports import free_port
 from client.resp import encode_command
 from node.engine.proxy.forwarding import Client
+from node.engine.proxy.pipeline import NOT_EXECUTED
 from node.engine.proxy.pump import ProxyPump
 from node.engine.proxy.tcp_relay import CarriedNode
 from node.event_loop import drive_pump
@@ -24,6 +25,8 @@ from tests.support.oracle import Ours
 from tests.support.waiting import until
 
 POPS, RECORD, PAUSE, LAST = range(4)
+NOT_RUN = NOT_EXECUTED[1:-2].decode()
+PIECE = "|".join(["INCR " + "k" * 1000] * 6)
 
 
 class Steps:
@@ -132,6 +135,7 @@ async def test_a_worker_records_its_job_and_gets_no_other(cluster, steps, record
     assert await cluster.outcome() == 8
     await steps.reach(recorded_in)
     await steps.reach(PAUSE)
+    assert str(await cluster.outcome()) == NOT_RUN  # after a close, the worker would repeat its write
     assert await has_stopped(cluster)
     assert cluster.received == ["a", "a"]
 
@@ -144,6 +148,34 @@ async def test_a_write_ahead_of_a_held_pop_is_still_resent(cluster, steps):
     cluster.replies["a"] = [b"-TRYAGAIN soon\r\n"] * 3
     await cluster.last_stream.send_all(b"-TRYAGAIN soon\r\n")
     assert await cluster.outcome() == 1
+    assert str(await cluster.outcome()) == NOT_RUN
+    assert await has_stopped(cluster)
+
+
+@pytest.mark.parametrize("last_piece", ["INCR k", PIECE], ids=["small", "large"])
+async def test_a_pipeline_in_pieces_is_answered_whole_and_no_other_begins(
+    cluster, steps, monkeypatch, last_piece
+):
+    def has_large_input(_drain, client):
+        """The gap between two pieces is not timed, because the machine may stall for longer."""
+        return not has_ended and client.input_bytes > len(PIECE)
+
+    has_ended = False
+    await cluster.send(PIECE)
+    assert await cluster.outcome(PIECE.count("|") + 1) == 1
+    monkeypatch.setattr(drain.Drain, "_awaits_piece", has_large_input)
+    cluster.router.stop()
+    await steps.reach(PAUSE)
+
+    session = session_of(cluster)
+    output_bytes, command_count = session.output_bytes, session.command_count
+    await cluster.send(last_piece)
+    await until(lambda: session.command_count > command_count and not cluster.router.pump.works_for(session))
+    await steps.reach(PAUSE)
+    assert (session.output_bytes, session.closing) == (output_bytes, False)
+
+    has_ended = True
+    assert await cluster.outcome(last_piece.count("|") + 1) == 1
     assert await has_stopped(cluster)
 
 
@@ -246,6 +278,16 @@ async def test_the_wait_has_a_limit(cluster, caplog):
     await stop_during(cluster, "LPOP k")
     assert await has_stopped(cluster)
     assert "await replies" in caplog.text
+
+
+async def test_at_the_limit_a_pipeline_with_an_answered_write_gets_errors(cluster):
+    cluster.router.config.set_many([("shutdown-timeout", "0")])
+    cluster.replies["a"] = [b":1\r\n", b""]
+    await cluster.send("INCR k|LPOP k")
+    assert await cluster.outcome() == 1
+    cluster.router.stop()
+    assert "unknown" in str(await cluster.outcome())
+    assert await has_stopped(cluster)
 
 
 async def test_shutdown_does_not_wait_for_its_own_client(cluster):

@@ -14,3 +14,4 @@ cdef class Client(Pipeline):
 
     cdef bint _is_paused(self, uint32_t flags) except -1
     cdef int _next(self, Span input, Py_ssize_t *taken_bytes) except -1
+    cdef Py_ssize_t _refuse_all(self, Span input) except -1

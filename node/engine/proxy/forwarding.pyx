@@ -74,12 +74,14 @@ from node.engine.requests.registry cimport (
     FLAG_WRITE,
     Command,
 )
+from node.engine.requests.replies cimport REPLIES_ON
 from node.engine.requests.resp cimport PARSE_BROKEN, PARSE_EMPTY, PARSE_MORE, Parser, parser_drop_arrived, parser_restart, parser_step
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction, is_queued
 
 import re
 
+from node.engine.proxy.pipeline import NOT_EXECUTED
 from node.engine.requests.queued import commands_in
 
 cdef enum:
@@ -232,6 +234,12 @@ cdef int _answer_here(Client client, Command command, int routing) except -1:
 cdef inline void _cork(Client client) noexcept:
     if client.first == client.next and client.out.used_bytes == client.out_sent and not client.listens:
         client.is_corked = True
+
+
+cdef bint _awaits_node(Client client) except -1:
+    if client.node_wait is not None:  # a blocking command may take any time
+        return False
+    return client.first != client.next or client.attempt is not None or (client.blocked and client.last_command == "exec")
 
 
 cdef inline int _forward(Client client, Command command, int routing, Span raw) except -1:
@@ -408,10 +416,15 @@ cdef class Client(Pipeline):
         cdef Py_ssize_t taken_bytes
         cdef int outcome
         cdef bint waits = False
+        if self.in_at == self.inbuf.used_bytes:
+            self.note_piece(len_bytes)
+
         while consumed_bytes[0] < len_bytes:
             if self.retry_count:
                 self._wait_for_replies(0)
             if self.closing or self.blocked or self.stalled or self.retry_count or self.is_dismissed:
+                if self.is_dismissed and not self.has_request_under_way and self.owes_all_replies():
+                    consumed_bytes[0] += self._refuse_all(span_of(data + consumed_bytes[0], len_bytes - consumed_bytes[0]))
                 waits = True
                 break
             if command_budget <= 0 or self.out.used_bytes - self.out_sent > OUTPUT_PAUSE_BYTES:
@@ -437,7 +450,7 @@ cdef class Client(Pipeline):
                 self._set_reading(False)
         elif self.read_paused:
             self._set_reading(True)
-        if self.is_corked and (self.node_wait is not None or (self.in_flight == 0 and self.attempt is None)):
+        if self.is_corked and not _awaits_node(self):
             self.is_corked = False
         return 0
 
@@ -477,6 +490,26 @@ cdef class Client(Pipeline):
             parser_drop_arrived(parser, &self.keyspace.store.values)
         parser_restart(parser)
         return TAKEN
+
+    cdef Py_ssize_t _refuse_all(self, Span input) except -1:
+        """Answers the rest of a dismissed client's pipeline with errors, and takes all the input."""
+        cdef Parser *parser = &self.parser
+        cdef Py_ssize_t at = 0
+        cdef int outcome
+        while at < input.len_bytes:
+            parser_restart(parser)
+            outcome = parser_step(parser, span_of(input.at + at, input.len_bytes - at), &self.engine.limits)
+            if outcome == PARSE_MORE or outcome == PARSE_BROKEN:
+                break
+
+            at += parser.at_bytes
+            self.drop_arguments()
+            if outcome != PARSE_EMPTY:
+                self._refuse(NOT_EXECUTED[1:-2])
+
+        self.drop_arguments()
+        parser_restart(parser)
+        return input.len_bytes
 
     def gather(self, slots, join, request=None, int reply_count=1, patience=None):
         """For a gatherer: asks the owner of each slot. Returns False if one of them has no connection with room, and none was asked.
@@ -562,8 +595,11 @@ cdef class Client(Pipeline):
         cdef Py_ssize_t mark = self.out.used_bytes
         if not self.blocked or self.closing:
             return
-        if self.pool.hot is not None and (self.command is None or may_write(self.command)):
+        cdef bint has_written = self.command is None or may_write(self.command)
+        self.has_written_alone |= has_written and self.reply_mode == REPLIES_ON
+        if self.pool.hot is not None and has_written:
             self.pool.hot.wrote(-1)  # the write went over a separate connection
+
         if reply.startswith(b"-"):
             self._count_error(reply)
         if self.pump is not None:

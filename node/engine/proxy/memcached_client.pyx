@@ -145,6 +145,10 @@ cdef class MemcachedClient(Client):
             self.waits_ms = self.last_leaver = 0
         return outcome
 
+    cdef Py_ssize_t _refuse_all(self, Span input) except -1:
+        """Its libraries take a close for a miss or a failure, and resend nothing."""
+        return input.len_bytes
+
     cdef int _take_line(self, Line *line, Span raw) except -1:
         cdef MemcachedSession own = self.own
         cdef int first_key = _first_key_of(own, line)

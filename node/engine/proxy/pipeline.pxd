@@ -49,6 +49,10 @@ cdef enum:
 cdef enum:
     NO_ROUTES = 0  # in Pipeline.routes: the next request waits for all earlier ones. No pool has this version
 
+cdef enum:
+    PIECE_BYTES = 4096  # libraries send a long pipeline in pieces of at least this size
+    PIECE_GAP_MS = 300  # the longest time between two of them, as from a busy or throttled process
+
 cdef struct Request:
     int64_t at_bytes  # its offset in Pipeline.kept, counting the bytes already dropped (kept_from)
     Py_ssize_t len_bytes
@@ -69,6 +73,7 @@ cdef struct Request:
     bint is_gathered  # several nodes may answer it (gathering.pyx). After a failure, `slot` is that of the failed part
     uint32_t lead_count  # the commands ahead of its last one, whose replies are discarded: Pipeline.lead, and a transaction's
     uint32_t own_bytes  # of Pipeline.own_replies, which follow its reply
+    uint32_t ahead_bytes  # the same, but they precede it: a transaction's OK and QUEUED
     uint64_t hot  # the hash of a hot key whose reply is to be cached (hot.pyx); otherwise 0
     uint32_t writes  # the slot's write count when it was sent
     bint helped  # it was sent to a replica instead of the hot key's primary
@@ -122,6 +127,9 @@ cdef class Pipeline(Requester):
     cdef uint64_t routes  # Pool.version when its requests were sent
     cdef uint64_t writes_end  # one more than the number of its last write to a node that has a bypass
     cdef uint64_t all_writes_end  # the same for any node
+    cdef uint64_t first_write_end  # one more than the number of the first write in its present pipeline; 0: there is none
+    cdef bint has_written_alone  # that pipeline has an answered write that ran alone
+    cdef int64_t piece_start_bytes  # the input before the last read that began with a new request
     cdef uint64_t gathered_end  # one more than the number of its last gathered request
     cdef uint64_t barrier_end  # a write waits for the requests with lower numbers
     cdef readonly Pool carrier  # selection.pyx explains it. It holds only while `first` is below `carried_end`
@@ -135,7 +143,7 @@ cdef class Pipeline(Requester):
     cdef uint64_t last_leaver  # the number of the last one that its next request waits for; 0: it waits for none
     cdef list in_python  # the words of each command that Python runs for it; None: there is none
     cdef public bint listens  # it has subscriptions, or monitors
-    cdef bint is_corked  # its output waits for a node's next reply, to save a send
+    cdef bint is_corked  # its output waits for a node's next reply. That saves a send, and a transaction is answered whole or not at all
     cdef FirstAttempt attempt  # of the command that runs alone; None: there is none, or Python has it
     cdef public NodeWatch node_watch  # with one, its reads must come from the primary, where WATCH guards them
     cdef readonly NodeWait node_wait  # None: it is in no blocking command
@@ -173,6 +181,9 @@ cdef class Pipeline(Requester):
     cdef bint _may_answer_ahead(self) noexcept
     cdef int _keep_in_turn(self, Py_ssize_t mark) except -1
     cdef int _write_own_replies(self, Py_ssize_t len_bytes) except -1
+    cdef int _write_or_pass_on(self, Py_ssize_t len_bytes, uint64_t next_number) except -1
+    cdef int note_piece(self, Py_ssize_t len_bytes) except -1
+    cdef bint owes_all_replies(self) noexcept
     cdef int _send_deferred(self) except -1
     cdef int _wait_for_replies(self, uint64_t wake_at) except -1
     cdef int _wait_for_room(self, int slot) except -1

@@ -19,6 +19,10 @@ in the client's order. Meanwhile no new request is taken from this client, or tw
 same reason, requests on old routes are answered before any is sent on new routes, and a node refuses the requests for a slot that
 are already on their way behind a refused one (requests/routers.pyx).
 
+After a close, a library resends its whole *pipeline*: the requests that it has sent without awaiting a reply. So once a write of a
+pipeline is answered, the others get replies too, if only errors. Nothing marks a pipeline's end. We take it for ended when all is
+answered, unless the input comes in pieces so large that a library's buffer may have cut them (`note_piece`).
+
 All queues are bounded. A client has a window of requests in flight (window.pxd). The window is smaller if replies are large,
 because the client may not read them. Further requests wait.
 """
@@ -33,6 +37,7 @@ from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.memory.value cimport value_pin, value_span, value_unpin
 from node.engine.proxy.backends cimport Requester, Backend, Pool
 from node.engine.proxy.borrowed cimport NodeWait
+from node.engine.proxy.frames cimport span_of_bytes
 from node.engine.proxy.window cimport WINDOW_FIRST, window_answered, window_sent
 from node.engine.requests.registry cimport Command
 from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
@@ -41,6 +46,7 @@ from node.engine.requests.routers cimport EXECUTED_BYTES, begins, is_marked, is_
 from node.engine.requests.session cimport Session
 from node.engine.sockets.poller cimport EPOLLIN
 from node.engine.sockets.pump cimport Pump
+from node.engine.sockets.tcp_state cimport is_closed
 
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
 from node.engine.requests.reply import CONNECTING_MARK, UNBLOCK_NOTE
@@ -57,7 +63,7 @@ cdef enum:
 
 INVALIDATE_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
 OUTCOME_UNKNOWN = b"-ERR the node did not answer: whether it has executed the command is unknown\r\n"
-cdef bytes NOT_EXECUTED = b"-TRYAGAIN the router closes this connection, and has not executed the command\r\n"
+NOT_EXECUTED = b"-TRYAGAIN the router closes this connection, and has not executed the command\r\n"
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 
 # These errors say that a command has not run, for a reason that can arise between two attempts.
@@ -137,21 +143,30 @@ cdef bytes _own_reply(Pipeline client, Request *request):
     return None if request.state == RETRY and (is_refusal_reply(kept) or reply in (UNSENT, UNKNOWN, SILENT)) else reply
 
 
-# One more than the number of the last write whose whole reply waits for an earlier one; `first` if there is none.
-cdef uint64_t _replies_end(Pipeline client) except? 0:
-    cdef uint64_t end = client.next
+# Whether the whole reply to a write waits for an earlier one.
+cdef bint _has_waiting_write(Pipeline client) except -1:
+    cdef uint64_t number
     cdef Request *request
     cdef Request *head
     cdef bint is_whole
-    while end != client.first:
-        request = &client.requests[(end - 1) & (client.room - 1)]
-        head = &client.requests[(end - 1 - request.back) & (client.room - 1)]
+    for number in range(client.first, client.next):
+        request = &client.requests[number & (client.room - 1)]
+        head = &client.requests[(number - request.back) & (client.room - 1)]
         is_whole = request.join == ROUTING_OWN or head.missing == 0
         if is_whole and not (request.muted or request.reads) and _own_reply(client, request) is not None:
-            end -= 1 + request.back
-            return end + client.requests[end & (client.room - 1)].parts
-        end -= 1
-    return end
+            return True
+    return False
+
+
+# Writes the reply to the oldest request, and the router's replies around it.
+cdef int _write_among_own_replies(Pipeline client, Request *request, Span reply) except -1:
+    if request.ahead_bytes:
+        client._write_own_replies(request.ahead_bytes)
+    if not request.muted:
+        client._write_reply(reply)
+    if request.own_bytes:
+        client._write_or_pass_on(request.own_bytes, client.first + 1)
+    return 0
 
 
 cdef class FirstAttempt:
@@ -262,6 +277,8 @@ cdef class Pipeline(Requester):
         if not reads:
             self.written[slot >> 12] |= <uint64_t> 1 << (slot // SLOT_GROUP & 63)
             self.all_writes_end = self.next + 1
+            if self.first_write_end == 0 and not request.muted:
+                self.first_write_end = self.next + 1
         self.next += 1
         return request
 
@@ -359,6 +376,38 @@ cdef class Pipeline(Requester):
             self.written[index] = 0
         return groups
 
+    # ------------------------------------------------------------------------------------------- pipelines
+
+    cdef int note_piece(self, Py_ssize_t len_bytes) except -1:
+        """Takes note of a read that begins with a new request. It may begin a new pipeline."""
+        cdef int64_t start_bytes = self.input_bytes - len_bytes
+        cdef bint is_cut = max(start_bytes - self.piece_start_bytes, len_bytes) >= PIECE_BYTES
+        cdef bint is_answered = self.first == self.next and not self.blocked and self.out.used_bytes == self.out_sent
+        self.piece_start_bytes = start_bytes
+
+        if is_answered and not (is_cut and self.engine.monotonic_ms - self.read_ms < PIECE_GAP_MS):
+            self.first_write_end = 0
+            self.has_written_alone = False
+        return 0
+
+    @property
+    def may_send_more(self):
+        """Whether its pipeline has a write, and its last input may have been a piece that others follow."""
+        cdef bint is_large = self.input_bytes - self.piece_start_bytes >= PIECE_BYTES
+        cdef bint is_recent = self.engine.monotonic_ms - self.read_ms < PIECE_GAP_MS
+        return (self.first_write_end != 0 or self.has_written_alone) and is_large and is_recent
+
+    cdef bint owes_all_replies(self) noexcept:
+        """Whether a write of its present pipeline has been answered, and the client waits for the rest."""
+        if not (self.has_written_alone or 0 < self.first_write_end <= self.first):
+            return False
+        return (self.is_dismissed or not self.leaves) and not is_closed(self.fd)
+
+    @property
+    def would_repeat_write(self):
+        """Whether a close would make it resend a write that has run. Its reply may still wait for an earlier one."""
+        return self.owes_all_replies() or _has_waiting_write(self)
+
     # ------------------------------------------------------------------------------- the router's replies
 
     cdef bint _may_answer_ahead(self) noexcept:
@@ -391,6 +440,17 @@ cdef class Pipeline(Requester):
             self.own_at = 0
         if self.own_replies.used_bytes == 0 and self.own_replies.cap_bytes > KEPT_BYTES:
             buf_free(&self.own_replies)
+        return 0
+
+    cdef int _write_or_pass_on(self, Py_ssize_t len_bytes, uint64_t next_number) except -1:
+        """Writes the router's replies that follow a node's. Ahead of a transaction, they wait for the reply to its EXEC.
+
+        After a close, libraries resend a transaction only if no part of it was answered.
+        """
+        cdef Request *following = &self.requests[next_number & (self.room - 1)]
+        if next_number == self.next or following.lead_count < 2:
+            return self._write_own_replies(len_bytes)
+        following.ahead_bytes = <uint32_t> len_bytes
         return 0
 
     cdef int take_step(self) except -1:
@@ -429,8 +489,6 @@ cdef class Pipeline(Requester):
             self.attempt = None
             self.finish(attempt.replies[len(attempt.replies) - 1])
             return 0
-        if self.is_corked:
-            self._speak()
         self.pool.on_failed_attempt(self, self.command.name, attempt.words)
         return 0
 
@@ -508,7 +566,7 @@ cdef class Pipeline(Requester):
     cdef bint has_work(self) except -1:
         """Whether a request that it has sent is still to be run or answered."""
         if self.is_dismissed:
-            return self.first != self.next or self.blocked
+            return self.first != self.next or self.blocked or (self.waiting_bytes() > 0 and self.owes_all_replies())
         return (
             self.first != self.next or self.waits or self.in_waiting or self.in_ready or self.more or self.blocked or self.stalled
         )
@@ -535,25 +593,30 @@ cdef class Pipeline(Requester):
         """CLIENT LIST and CLIENT KILL leave it out."""
         return self.is_dismissed
 
-    @property
-    def has_waiting_replies(self):
-        """Whether a write has run whose reply waits for an earlier one. After a close, the client would send it again."""
-        return _replies_end(self) != self.first
-
     cdef int release_replies(self) except -1:
-        """Writes the waiting replies, with an error for each request ahead of them. The client must be closed next."""
+        """If the client would repeat a write, answers all requests under way, with errors for those that lack a reply.
+
+        The client must be closed next.
+        """
         cdef Request *request
         cdef uint64_t number
         cdef bytes reply
         self.deferred_count = 0
-        for number in range(self.first, _replies_end(self)):
+        if not self.would_repeat_write:
+            return 0
+
+        if self.blocked and self.steps is None:  # the close ends its attempt or its task
+            self.blocked = self.is_corked = False
+            return self._write_reply(span_of_bytes(OUTCOME_UNKNOWN))
+
+        for number in range(self.first, self.next):
             request = &self.requests[number & (self.room - 1)]
             if request.state == ANSWERED:
                 continue
             reply = _own_reply(self, request) or (OUTCOME_UNKNOWN if request.state == SENT or request.was_lost else NOT_EXECUTED)
             if request.state == RETRY:
                 self._forget_reply(request)
-            self._settle(number, span_of(PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply)))
+            self._settle(number, span_of_bytes(reply))
         return 0
 
     cdef int _end_if_answered(self) except -1:
@@ -636,8 +699,6 @@ cdef class Pipeline(Requester):
 
     cdef int _retry_if_settled(self) except -1:
         if self.retry_count and self.in_flight == 0:
-            if self.is_corked:
-                self._speak()
             self.takes_bypass = False  # reads and writes are resent together
             if self.retry_ms == 0:
                 self.retry_ms = max(self.engine.monotonic_ms, 1)
@@ -682,10 +743,10 @@ cdef class Pipeline(Requester):
         if number == self.first and request.join == ROUTING_OWN:
             if self.pump is not None:
                 self.pump._lend(self)
-            if not request.muted:
+            if request.own_bytes | request.ahead_bytes:
+                _write_among_own_replies(self, request, reply)
+            elif not request.muted:
                 self._write_reply(reply)
-            if request.own_bytes:
-                self._write_own_replies(request.own_bytes)
             _drop_value(self, request)
             self.first += 1
         else:
@@ -712,6 +773,8 @@ cdef class Pipeline(Requester):
             head = &self.requests[self.first & (self.room - 1)]
             if head.missing > 0:
                 break
+            if head.ahead_bytes:
+                self._write_own_replies(head.ahead_bytes)
             if not head.muted:
                 if head.join == ROUTING_OWN:
                     self._write_reply(span_of(self.early.data + head.reply_at, head.reply_bytes))
@@ -722,7 +785,7 @@ cdef class Pipeline(Requester):
                 self.early_bytes -= request.reply_bytes
                 request.reply_bytes = 0
             if request.own_bytes:  # of the last part
-                self._write_own_replies(request.own_bytes)
+                self._write_or_pass_on(request.own_bytes, self.first + head.parts)
             _drop_value(self, head)
             self.first += head.parts
         if self.held_pushes is not None:

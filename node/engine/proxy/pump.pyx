@@ -2,7 +2,7 @@
 
 The requests of a client that has closed still run, unless their primary fails (departures.pyx).
 
-A client that the router closes gets the reply to everything that has run. Libraries send unanswered requests again.
+A client that the router closes gets the reply to every write that has run, and then to the rest of that pipeline (pipeline.pyx).
 """
 
 import os
@@ -185,6 +185,25 @@ cdef class ProxyPump(Pump):
         """Reads nothing more from the proxy's clients. The requests that were read still run, with all retries."""
         self._reads_clients = False
 
+    def withhold_replies(self, Session session not None):
+        """Keeps a client's replies until `send_withheld`."""
+        self._withheld.setdefault(session)
+
+    def send_withheld(self, Session session not None):
+        """Ends `withhold_replies`."""
+        self._withheld.pop(session, None)
+        if session.fd >= 0:
+            self._queue_replies(session)
+            self.interrupt()
+
+    def send_now(self):
+        """Offers all clients' replies to their sockets once more, also the withheld ones. For the last moment."""
+        cdef Session session
+        self._withheld.clear()
+        for session in list(self.sessions.values()):
+            if isinstance(session, Client) and session.fd >= 0 and session.out.used_bytes > session.out_sent:
+                self._send(session)
+
     def works_for(self, Client client not None):
         """Whether a request of this client is still to be run or answered."""
         return client.has_work()
@@ -226,15 +245,30 @@ cdef class ProxyPump(Pump):
 
     def dismiss(self, Session session not None, str reason):
         cdef Client client = session if isinstance(session, Client) else None
-        if client is None or client.fd < 0 or client.node_wait is not None or not client.dismiss(reason):
+        if client is not None and client.node_wait is not None and client.owes_all_replies():
+            self.give_up(client, reason)
+        elif client is None or client.fd < 0 or client.node_wait is not None or not self._stop_taking(client, reason):
             self.close(session, reason)
         else:
             self._dismissed.setdefault(client, self.engine.monotonic_ms + (LAST_REPLIES_MS if client.closing else DISMISSAL_MS))
 
+    cdef bint _stop_taking(self, Client client, str reason) except -1:
+        """Dismisses a client, and returns whether a reply is pending. The rest of a pipeline with a write will get errors."""
+        cdef bint has_write = client.first_write_end != 0 or client.has_written_alone
+        if has_write and not client.leaves:
+            if not self._running:  # during a turn, the read buffer is in use
+                self._read_rest(client)
+            self._wake(client)
+        return client.dismiss(reason)
+
     def give_up(self, Client client not None, str reason):
-        """Like `dismiss`, but awaits no node. A request without a reply gets an error if other replies wait behind it."""
-        if client.fd >= 0 and not client.closing and client.dismiss(reason):
+        """Like `dismiss`, but awaits no node. If the client would repeat a write, its unanswered requests get errors."""
+        if client.fd >= 0 and not client.closing and self._stop_taking(client, reason):
             client.release_replies()
+            client.run_buffered(self.commands_per_turn)
+        if client.is_corked:  # after a part of a transaction's replies, its library would not resend it
+            client.out.used_bytes = client.out_sent
+
         if client.fd < 0 or client.out.used_bytes == client.out_sent:
             self.close(client, reason)
             return

@@ -8,6 +8,7 @@ cdef class Carried(Session):
     cdef Carried other  # None once the other connection has closed
     cdef bint read_paused  # reading is paused, because the other side is full or this side has reached end of input
     cdef readonly bint input_ended
+    cdef Py_ssize_t last_read_bytes
     cdef bint parked  # removed from epoll: the peer has hung up, but some of its input is still unread
 
     cdef bint end_of_input(self) except -1

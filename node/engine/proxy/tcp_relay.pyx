@@ -14,6 +14,7 @@ from libc.errno cimport ECONNRESET, EPIPE, errno
 from libc.stdint cimport uint8_t
 
 from node.engine.memory.buf cimport buf_append
+from node.engine.proxy.pipeline cimport PIECE_BYTES, PIECE_GAP_MS
 from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport channel_at, socket_end, socket_send
 from node.engine.sockets.poller cimport EPOLLIN
@@ -29,6 +30,8 @@ cdef enum:
 cdef Py_ssize_t _send_at_once(Carried session, const uint8_t *data, Py_ssize_t len_bytes) except -1:
     cdef ssize_t sent
     if session.out.used_bytes > 0:  # earlier bytes go first
+        return 0
+    if session.pump._withheld and session in session.pump._withheld:
         return 0
     sent = socket_send(session.fd, data, <size_t> len_bytes)
     if sent < 0 and (errno == EPIPE or errno == ECONNRESET) and not session.input_ended:
@@ -53,6 +56,7 @@ cdef class Carried(Session):
         cdef Carried other = self.other
         cdef Py_ssize_t sent
         self.more = False
+        self.last_read_bytes = len_bytes
         if other is None or other.fd < 0:
             return len_bytes
         sent = _send_at_once(other, data, len_bytes)
@@ -65,6 +69,11 @@ cdef class Carried(Session):
             self._set_reading(False)
             other.on_drained = _drained
         return len_bytes
+
+    @property
+    def may_send_more(self):
+        """Whether its last input may have been a piece of a pipeline that others follow (pipeline.pyx)."""
+        return self.last_read_bytes >= PIECE_BYTES and self.engine.monotonic_ms - self.read_ms < PIECE_GAP_MS
 
     cdef bint end_of_input(self) except -1:
         """Passes a half-close on to the other side. Returns False if that side is already closed."""

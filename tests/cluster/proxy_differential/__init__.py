@@ -4,6 +4,7 @@
 
 dialects  The random requests of each protocol, and how replies and data are read.
 clients   Sends each batch to both sides, and compares.
+repeater  Sends pipelines again after a close, as redis-py does, and counts each write.
 databases One client that sees whole databases, and changes which are spread.
 families  The node's random commands of each data type, one at a time.
 table     Every row of the command table: alone, in a transaction and in a script.

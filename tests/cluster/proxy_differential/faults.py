@@ -38,6 +38,7 @@ from tests.cluster.proxy_differential.clients import DEADLINE_S, Client
 from tests.cluster.proxy_differential.databases import Explorer
 from tests.cluster.proxy_differential.dialects import DATABASES, SCRIPT, TAGS, USER, Binary, Resp, Text
 from tests.cluster.proxy_differential.refusals import Refusals
+from tests.cluster.proxy_differential.repeater import Repeater
 from tests.cluster.proxy_differential.search import Searches
 from tests.cluster.proxy_differential.setting import Setting
 from tests.cluster.proxy_differential.state import Scenes
@@ -447,14 +448,20 @@ class Arena(Endpoints):
         kinds = [each for each in (Resp, Resp, Resp, Text, Binary) if each.name in self._ports]
         done, progress = threading.Event(), threading.Semaphore(0)
 
-        def work(number: int) -> Counter[str]:
-            dialect = kinds[number](Random(f"{seed} {number}"))
+        def connect(number: int) -> Client | Repeater:
+            name, chance = f"{seed}.{number}", Random(f"{seed} {number}")
+            if number == len(kinds):
+                return Repeater(name, self.port, chance)
+
+            dialect = kinds[number](chance)
             dialect.spread = self.spread
+            client = Client(name, dialect, self._ports[dialect.name], **moods)
+            client.has_crashes = "crash" in faults
+            return client
+
+        def work(number: int) -> Counter[str]:
             try:
-                with closing(
-                    Client(f"{seed}.{number}", dialect, self._ports[dialect.name], **moods)
-                ) as client:
-                    client.has_crashes = "crash" in faults
+                with closing(connect(number)) as client:
                     while not done.wait(pause_s):
                         client.step()
                         progress.release()
@@ -464,8 +471,8 @@ class Arena(Endpoints):
                 done.set()
                 progress.release(batches)
 
-        with ThreadPoolExecutor(len(kinds)) as pool:
-            workers = [pool.submit(work, number) for number in range(len(kinds))]
+        with ThreadPoolExecutor(len(kinds) + 1) as pool:
+            workers = [pool.submit(work, number) for number in range(len(kinds) + 1)]
             try:
                 for fault in (*faults, None):
                     while progress.acquire(blocking=False):

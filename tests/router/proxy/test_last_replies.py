@@ -1,15 +1,18 @@
-"""Whyever the router closes a client, that client first gets the reply to everything that has run."""
+"""Whyever the router closes a client, a pipeline with a write that has run is first answered whole."""
 
 import socket
+import time
 from itertools import product
 
 import pytest
 
-from node.engine.proxy.pipeline import OUTCOME_UNKNOWN
-from tests.router.proxy.counting_shards import CLOSED, HOLD, Shards
+from node.engine.proxy.pipeline import NOT_EXECUTED, OUTCOME_UNKNOWN
+from tests.router.proxy.counting_shards import CLOSED, HANG_UP, HOLD, Shards
 from tests.support.waiting import until
 
 UNKNOWN = OUTCOME_UNKNOWN[1:-2].decode()
+NOT_RUN = NOT_EXECUTED[1:-2].decode()
+LOST = ["MULTI", "INCR s", "EXEC"]
 # The primary of `s` is silent, and that of `t` answers.
 PIPELINES = ["".join(keys) for keys in product("st", repeat=3) if "s" in keys]
 
@@ -23,7 +26,7 @@ async def shards(nursery, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("end", ["failover", "give_up", "dismiss"])
-async def test_no_reply_stays_behind_a_missing_one(shards, end):
+async def test_a_pipeline_with_a_write_that_has_run_is_answered_whole(shards, end):
     clients = {keys: await shards.client("GET s", "GET t") for keys in PIPELINES}
     sessions = {keys: shards.session_of(client) for keys, client in clients.items()}
     counts = {keys: session.command_count for keys, session in sessions.items()}
@@ -40,8 +43,8 @@ async def test_no_reply_stays_behind_a_missing_one(shards, end):
             getattr(shards.router.pump, end)(session, "a test")
 
     for keys, client in clients.items():
-        stays = end == "failover" and "st" in keys
-        expected = [UNKNOWN if key == "s" else 1 for key in (keys if stays else keys.rstrip("s"))]
+        stays = end == "failover" and "t" in keys
+        expected = [UNKNOWN if key == "s" else 1 for key in keys if "t" in keys]
         assert [await client.read() for _ in expected] == expected, keys
         assert await client("INCR t") == 1 if stays else await client.read() == CLOSED
 
@@ -54,7 +57,49 @@ async def test_a_dismissed_client_gets_its_replies_and_runs_nothing_more(shards)
 
     shards.router.pump.dismiss(session, "a test")
 
-    assert [await client.read(), await client.read()] == [1, CLOSED]
+    assert [await client.read() for _ in range(4)] == [1, NOT_RUN, NOT_RUN, CLOSED]
+
+
+@pytest.mark.parametrize(("before", "lines"), [("PING", ["INCR s"]), ("PING", LOST), ("WATCH s", LOST)])
+@pytest.mark.parametrize("is_one_pipeline", [True, False])
+async def test_only_a_write_of_the_same_pipeline_replaces_the_close(shards, before, lines, is_one_pipeline):
+    client = await shards.client("GET s", "GET t", before)
+    session = shards.session_of(client)
+    shards.b.otherwise = b":1\r\n"
+    if not is_one_pipeline:
+        assert await client("INCR t") == 1
+
+    shards.a.otherwise = HANG_UP
+    await client.send(*["INCR t"] * is_one_pipeline, *lines)
+
+    if is_one_pipeline:
+        replies = [await client.read() for _ in range(1 + len(lines))]
+        assert (replies[0], replies[-1], session.closing) == (1, UNKNOWN, False)
+    else:
+        assert await client.read() == CLOSED
+
+
+@pytest.mark.parametrize("large_piece", [0, 1])
+async def test_the_pieces_of_a_long_pipeline_belong_together(shards, large_piece):
+    client = await shards.client("GET s", "GET t")
+    session = shards.session_of(client)
+    pieces = [f"RPUSH {key} {'v' * (6_000 if at == large_piece else 1)}" for at, key in enumerate("ts")]
+    shards.a.otherwise, shards.b.otherwise = HANG_UP, b":1\r\n"
+
+    began_s = time.monotonic()
+    assert await client(pieces[0]) == 1
+    outcome = await client(pieces[1])
+    has_stalled = time.monotonic() - began_s > 0.25
+    assert (outcome, session.closing) == (UNKNOWN, False) or has_stalled
+
+
+@pytest.mark.parametrize(("before", "ahead"), [("PING", []), ("PING", ["GET t"]), ("WATCH s", [])])
+async def test_a_lost_transaction_is_not_answered_in_part(shards, before, ahead):
+    client = await shards.client("GET s", "GET t", before)
+    shards.a.otherwise, shards.b.otherwise = HANG_UP, b":1\r\n"
+
+    await client.send(*ahead, *LOST)
+    assert [await client.read() for _ in range(len(ahead) + 1)] == [1] * len(ahead) + [CLOSED]
 
 
 async def test_a_crowd_gets_all_its_long_replies(shards):
@@ -63,7 +108,7 @@ async def test_a_crowd_gets_all_its_long_replies(shards):
     shards.a.otherwise, shards.b.otherwise = HOLD, "v" * 200_000
     for client in clients:
         await client.send("INCR s", "LPOP t")
-    await until(lambda: all(each.has_waiting_replies for each in sessions))
+    await until(lambda: all(each.would_repeat_write for each in sessions))
 
     killer = await shards.client()
     assert [await killer("CLIENT KILL TYPE normal") for _ in range(2)] == [30, 0]

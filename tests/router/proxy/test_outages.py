@@ -50,9 +50,23 @@ async def test_earlier_replies_arrive_before_the_close(cluster):
     shorten_timeout(cluster)
     cluster.share(HALVES)
     cluster.kill("a")
-    await cluster.send(f"INCR {AT_B}|GET {AT_A}|INCR {AT_B}")
+    await cluster.send(f"GET {AT_B}|GET {AT_A}|INCR {AT_B}")
     assert [await cluster.outcome(), await cluster.outcome()] == [1, CLOSED]
-    assert cluster.commands["b"] == [b"INCR"]
+    assert cluster.commands["b"] == [b"GET"]
+
+
+@pytest.mark.parametrize("lines", [each for each in REQUESTS if not each.startswith(("FT.", "WAIT"))])
+async def test_behind_an_answered_write_an_error_replaces_the_close(cluster, lines):
+    shorten_timeout(cluster)
+    cluster.share(HALVES)
+    cluster.kill("a")
+    await cluster.send(f"INCR {AT_B}|{lines}|INCR {AT_B}")
+    assert await cluster.outcome() == 1
+    assert "CLUSTERDOWN" in str(await cluster.outcome(lines.count("|") + 1))
+    assert await cluster.outcome() == 1
+
+    await cluster.send(f"GET {AT_A}")  # a new pipeline
+    assert await cluster.outcome() == CLOSED
 
 
 async def test_a_tool_gets_the_reason(cluster):
