@@ -23,7 +23,7 @@ async def config_set(address: Address, pairs: Iterable[tuple[str, str]]) -> None
 
 
 async def set_at_process(address: Address, pairs: Collection[tuple[str, str]]) -> None:
-    """Like `config_set`, but a proxy takes it for itself and not for the whole cluster."""
+    """Like `config_set`, but a router takes it for itself and not for the whole cluster."""
     reply = await _ask(address, "GRAPEVINE", "CONFIG", "LOCAL", *chain(*pairs))
     if isinstance(reply, ErrorReply):
         raise Refused(f"{address}: {reply.text}")
@@ -61,9 +61,9 @@ async def settings_at(address: Address) -> dict[str, str]:
 
 
 async def values_at(view: NodeView, *patterns: str) -> dict[str, str]:
-    """CONFIG GET, but a proxy reports its own values and not a primary's. Raises Refused."""
-    is_proxy = view.info.get("grapevine_router_mode") == "proxy"
-    words = ("GRAPEVINE", "CONFIG", "USED") if is_proxy else ("CONFIG", "GET")
+    """CONFIG GET, but a router reports its own values and not a primary's. Raises Refused."""
+    is_router = "grapevine_router_mode" in view.info
+    words = ("GRAPEVINE", "CONFIG", "USED") if is_router else ("CONFIG", "GET")
     reply = await _ask(view.address, *words, *(patterns or ["*"]))
     if isinstance(reply, list):
         return as_dict(reply)

@@ -14,12 +14,11 @@ from typing import Final
 
 import trio
 
-from client.call import call
 from client.connection import TIMEOUT_MS, NoAnswer
 from client.errors import Failed
 from client.inspection.cluster_view import build_rows, missing_shards, parse_slot_text, slot_text
 from client.inspection.health import SPARES_ALLOWED, UNFIT, find_troubles, judge
-from client.inspection.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views, call_as_tool
 from client.resp import ErrorReply, Reply
 from client.settings import REDIS_CONF, member_with_settings, set_in_cluster, values_at
 from client.slot_moves import move_slots
@@ -258,7 +257,7 @@ async def _set_everywhere(name: str, value: str, targets: Sequence[Address], _re
 async def _request(address: Address, *words: str | bytes, timeout_ms: float = TIMEOUT_MS) -> Reply:
     """Sends one command. A connection error becomes an error reply."""
     try:
-        return await call(address, *words, timeout_ms=timeout_ms)
+        return await call_as_tool(address, *words, timeout_ms=timeout_ms)
     except NoAnswer as error:
         return ErrorReply(str(error))
 

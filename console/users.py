@@ -14,6 +14,7 @@ from client.text import plain
 from client.topology import Address
 from console.authentication import HttpRefusal, Json
 from console.data_connection import as_bytes, as_fields, as_int, as_list, open_member
+from node.engine.requests.reply import POLL_NAME
 
 USERS_MAX: Final = 1_000
 REFUSALS_MAX: Final = 50
@@ -62,6 +63,7 @@ async def list_users(members: Views, _arguments: Json) -> Json:
     async def ask(address: Address) -> None:
         try:
             async with open_member(address) as member:
+                await member.ask("HELLO", 2, "SETNAME", POLL_NAME)  # a router then lists only its own
                 entries = as_list(await member.ask("ACL", "LOG", REFUSALS_MAX))
             refusals.extend(read_refusal(each, address, names) for each in entries)
         except HttpRefusal as error:

@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import shutil
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
 import trio
 
-from client.call import Refused, call_ok
+from client.call import Refused
+from client.settings import set_at_process
 from client.tls import speak_tls_in_task
 from deploy.local.access.bus_key import bus_key_file
 from deploy.local.access.certificates import make_certificates
@@ -52,10 +53,10 @@ def offered_settings(directory: Path, port: int) -> dict[str, str]:
     }
 
 
-async def send_to_all(plan: ClusterPlan, *words: str) -> None:
-    """One command to each process. Raises Refused if one is unreachable or refuses."""
+async def set_in_all(plan: ClusterPlan, values: Mapping[str, str]) -> None:
+    """Sets parameters in each process. Raises Refused if one is unreachable or refuses."""
     for process in plan.processes():
-        await call_ok(plan.address_of(process.port), *words)
+        await set_at_process(plan.address_of(process.port), values.items())
 
 
 async def offer(plan: ClusterPlan, share_ca: Callable[[Path], None]) -> None:
@@ -69,8 +70,7 @@ async def offer(plan: ClusterPlan, share_ca: Callable[[Path], None]) -> None:
     directory = offered(plan.directory)
     share_ca(directory)
     make_certificates(directory, plan.certified_hosts)
-    pairs = offered_settings(plan.directory, plan.port).items()
-    await send_to_all(plan, "CONFIG", "SET", *(word for pair in pairs for word in pair))
+    await set_in_all(plan, offered_settings(plan.directory, plan.port))
 
 
 async def require(plan: ClusterPlan, observe: Observe) -> None:
@@ -85,7 +85,7 @@ async def require(plan: ClusterPlan, observe: Observe) -> None:
         speak_tls_in_task(None)
         if not bus_key_file(plan.directory).exists():  # a group of 0.12 that has run ever since
             await _seal_bus(plan)
-        await send_to_all(plan, "CONFIG", "SET", "tls-replication", "yes", "tls-cluster", "yes")
+        await set_in_all(plan, {"tls-replication": "yes", "tls-cluster": "yes"})
         _copy_certificates(plan)  # processes that start from now on require TLS
     observed = await _wait_healthy(observe)
     while waiting := [
@@ -132,7 +132,7 @@ async def _seal_bus(plan: ClusterPlan) -> None:
     begun = steps.index(file.read_text()) if file.exists() else 0
     for text in steps[begun:]:
         replace_file(file, text.encode())
-        await send_to_all(plan, "CONFIG", "SET", "gossip-key-file", str(file))
+        await set_in_all(plan, {"gossip-key-file": str(file)})
 
 
 def _copy_certificates(plan: ClusterPlan) -> None:

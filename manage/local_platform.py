@@ -30,7 +30,7 @@ from deploy.local.shared_settings import by_key
 from deploy.local.spawn import grapevine_argv
 from deploy.operations.shutdown import down
 from manage.certificate_authority import share_ca
-from manage.encryption import offer, offered, offered_settings, require, send_to_all
+from manage.encryption import offer, offered, offered_settings, require, set_in_all
 from manage.groups import configuration
 from manage.platform import Observe, PlatformStatus, Process
 from manage.settings import ManagerSettings
@@ -173,7 +173,7 @@ class LocalPlatform:
             await require(plan, observe)
             await self.relaunch(plan)  # the launcher still has the old TLS settings
         else:
-            await send_to_all(plan, "CONFIG", "SET", "tls-port", "0")
+            await set_in_all(plan, {"tls-port": "0"})
         if step.mode != "preferred" and offered(plan.directory).exists():
             shutil.rmtree(offered(plan.directory))
         await self.configure(plan, step.config)

@@ -4,7 +4,7 @@ The router's table is derived from a node's. So COMMAND reports the same key pos
 command is redirected without any change here:
 
     commands with keys                  unchanged: the engine redirects them before they run
-    about the connection or process     unchanged
+    about the connection or process     unchanged, unless the client means the cluster (redirecting_port.py)
     FT commands, NAMESPACE but STATS    redirected to a primary, which answers for all shards
     other commands without keys         refused, unless the proxy serves them (redirecting_port.py)
 """

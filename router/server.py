@@ -105,7 +105,8 @@ from router.proxy.memcached_stats import RouterStats
 from router.proxy.node_connections import SHARED_DESCRIPTORS
 from router.proxy.proxy import Proxy, ProxyPort
 from router.redirected_clients import RedirectedClients
-from router.redirecting_port import RedirectingPort
+from router.redirecting_port import RedirectingPort, unless_meant_for_cluster
+from router.replica_role import listed_as_myself
 from router.routes import redirections_of
 from router.sentinel import Sentinel
 from router.sentinel_peers import SentinelPeers
@@ -168,6 +169,7 @@ class Router:
         self._whole_server = WholeServer(config, jobs, self.stop)
         self._own_host = OwnHost(config, service)
         self.cluster.meeting = self._own_host.meeting
+        self.cluster.myself_for = listed_as_myself
         self.started_ms = boottime_ms()
         self.run_id = secrets.token_hex(20)
 
@@ -182,7 +184,7 @@ class Router:
             commands = map(self._siblings.extend, map(SiblingClients(self._siblings).extend, commands))
         self.engine = assemble_engine(
             self,
-            commands,
+            map(unless_meant_for_cluster, commands),
             cluster=True,
             cluster_databases=max(stored_count(config), min(config.integer("databases"), SPREAD_MAX)),
             hash_key=secrets.token_bytes(16),

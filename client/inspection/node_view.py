@@ -372,8 +372,8 @@ async def client_map(address: Address) -> tuple[SlotRange, ...]:
     return parse_slots(await call_as_tool(address, "CLUSTER", "SLOTS"), address)
 
 
-async def call_as_tool(address: Address, *words: str, timeout_ms: float = TIMEOUT_MS) -> Reply:
-    """Like `call`, but a proxy names the members instead of itself."""
+async def call_as_tool(address: Address, *words: str | bytes, timeout_ms: float = TIMEOUT_MS) -> Reply:
+    """Like `call`, but a router answers as a member, and not for the whole cluster."""
     async with connect(address, timeout_ms) as connection:
         _, reply = await connection.pipeline([POLLING, encode_command(*words)])
     return reply

@@ -21,6 +21,7 @@ from gossip.service import Service
 from gossip.topology import Topology
 from node.cluster.health import ClusterHealth
 from node.engine.requests.reply import Reply
+from node.engine.requests.session import Session
 from node.network.background_jobs import BackgroundJobs
 from node.network.endpoints import client_port
 
@@ -52,6 +53,7 @@ class ClusterMember:
         self.preferred_endpoint = "ip"
         self.awaits_name = False  # its host name may not lead clients to it yet
         self.meeting: Callable[[str], AbstractContextManager[object]] = nullcontext  # around a CLUSTER MEET
+        self.myself_for: Callable[[Session], str] = lambda _: self.id  # whose view CLUSTER NODES shows
         self.tags: TagInvalidator | None = None
         self.on_handover: Callable[[], Awaitable[Reply]] | None = None  # of a router with a primary endpoint
         self._described: Topology | None = None  # the source of the next two

@@ -4,8 +4,8 @@ These are pure functions. Formats and wording are Redis's, because every cluster
 meaning differs in three points:
 
 - A router is a member but owns no slots. Nodes omit routers, because clients treat every line as a node with
-  data. A router lists itself, because clients look for the `myself` line. It appears as a replica without a
-  primary, because clients send cluster-wide commands (DBSIZE, FLUSHALL, SCRIPT LOAD) to every master.
+  data. A router lists itself only to tools (router/replica_role.py). It appears as a replica without a
+  primary, because they send cluster-wide commands (DBSIZE, FLUSHALL, SCRIPT LOAD) to every master.
 - A slot's primary is the decided one, even while it is dead and not yet replaced.
 - An epoch rises with every change of the slot map, also at shards that the change does not concern.
 """

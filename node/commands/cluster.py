@@ -279,7 +279,7 @@ def nodes(session: Session, _args: list[bytes]) -> Reply:
     member = _member(session)
     text = nodes_text(
         topology_for(session, member.health.as_shown(member.service.client_topology)),
-        member.id,
+        member.myself_for(session),
         member.pongs_ms(member.topology.members),
         moving=member.health.moving(),
         secure=session.secure,

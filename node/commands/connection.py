@@ -20,6 +20,7 @@ from node.commands.secret_arguments import all_from, hello_secrets
 from node.context import process_of
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.memory.resident import is_above_limit
+from node.engine.requests.refused_select import forget_refused_select
 from node.engine.requests.reply import OK, POLL_NAME, ROUTER_NAME, CommandError, Reply, Status
 from node.engine.requests.routers import resume
 from node.engine.scripts import shard_scripts
@@ -293,6 +294,7 @@ def auth(session: Session, args: list[bytes]) -> Reply:
 
 def reset(session: Session, _args: list[bytes]) -> Reply:
     session.reset()
+    forget_refused_select(session)
     return Status(b"RESET")
 
 

@@ -27,6 +27,7 @@ from router.conf_record import TLS_FILES
 from router.proxy.config_set import set_everywhere
 from router.proxy.hidden_cluster import hides_cluster
 from router.proxy.server_config import followed_conf, keep_for_restarts
+from router.replica_role import speaks_to_router
 
 if TYPE_CHECKING:
     from node.command_table import CommandSpec
@@ -45,7 +46,11 @@ def acl_row(spec: CommandSpec) -> CommandSpec:
 
 
 def _load(session: Session, args: list[bytes]) -> Reply:
-    return (acl.load_everywhere if is_plain(session) else acl.load)(session, args)
+    return (acl.load_everywhere if is_plain(session) or _means_cluster(session) else acl.load)(session, args)
+
+
+def _means_cluster(session: Session) -> bool:
+    return isinstance(session, Client) and not speaks_to_router(session)
 
 
 def _listing(session: Session, _args: list[bytes]) -> Reply:

@@ -151,6 +151,8 @@ class AllPrimaries:
                 return stand_alone_config(reply, process_of(client).config)
             case "config|rewrite" if hides_cluster(client) and followed_conf(process_of(client).config):
                 return await rewrite_conf(process_of(client).config)
+            case "config|rewrite" if client.is_redirected and process_of(client).config.file is not None:
+                run_here(client, words)
             case "config|set":
                 return await self._configure(client, links, words, first)
             case "function|load" | "function|restore":
@@ -187,6 +189,9 @@ class AllPrimaries:
         self, client: Client, links: NodeConnections, words: list[bytes], first: FirstReply | None
     ) -> bytes:
         router = process_of(client)
+        if client.is_redirected and first is None:
+            config_set.refuse_per_process(router, words)
+
         with as_member(router):
             words, password = await access_commands.without_logins(client, words)
             reply = await self._set_parameters(client, links, words, first) if words[2:] else b"+OK\r\n"

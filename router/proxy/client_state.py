@@ -192,8 +192,13 @@ class ClientStates:
         """Gives a redirected client the node connections for what it has told the router's own engine."""
         self.review_logins()
         identity = self.of(client).identity if uses_proxy(client) else self._login_of(client, layout)
-        identity = replace(identity, resp=client.resp, layout=layout)
-        client.enter(self.links_for(self.in_database(identity, client.database_number)).pool)
+        identity = self.in_database(
+            replace(identity, resp=client.resp, layout=layout), client.database_number
+        )
+        if uses_proxy(client):
+            self.move(client, identity)
+        else:
+            client.enter(self.links_for(identity).pool)
 
     def _login_of(self, client: RedirectedClient, layout: DatabaseLayout) -> Identity:
         """Its login may be long past. If that password has ended since, the router acts for it."""

@@ -22,7 +22,7 @@ from gossip.register import ChangeRefused, NoMajority
 from node.cluster.settings import Objection
 from node.commands.arguments import shown
 from node.commands.configuration import pairs_of, set_error
-from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_values
+from node.config.cluster_parameters import VALUE_BYTES_MAX, shared_parameter, shared_values
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
@@ -133,6 +133,34 @@ async def _set_for(router: ProcessContext, identity: Identity, pairs: list[tuple
         if router.users.member_login == login:
             raise
         await set_everywhere(router, router.users.member_login, pairs)
+
+
+def refuse_per_process(router: ProcessContext, words: Sequence[bytes]) -> None:
+    """For a client of the redirecting port, which may mean the router where a proxy means the primaries.
+
+    Raises:
+        CommandError: the CONFIG SET has a parameter that belongs to one process.
+    """
+    for word, value in pairs_of(words[2:]):
+        parameter = BY_ANY_NAME.get(word.lower())
+        if (
+            parameter is None
+            or parameter.name == "requirepass"
+            or _is_for_every_process(parameter.name, value)
+        ):
+            continue
+
+        is_shared_file = parameter.name in TLS_FILES and router.users.siblings is not None
+        if not (is_shared_file or _may_be_shared(parameter.name)):
+            remedy = "send it to each node, and GRAPEVINE CONFIG LOCAL to a router"
+            raise set_error(SetError(word, f"each process has its own value: {remedy}"))
+
+
+def _may_be_shared(name: str) -> bool:
+    try:
+        return shared_parameter(name).name not in NOT_FOR_PROXIES
+    except SetError:
+        return False
 
 
 def sets_databases(words: Sequence[bytes]) -> bool:

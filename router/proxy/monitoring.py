@@ -42,6 +42,7 @@ from router.proxy.server_config import followed_conf
 from router.proxy.slot_map import show_members_to
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.user_figures import ClusterUserFigures
+from router.replica_role import OWN_SECTIONS, with_role
 from router.siblings.figures import SiblingFigures
 from router.siblings.links import SiblingLinks
 from router.siblings.logs import SiblingLogs
@@ -70,6 +71,7 @@ class _Question(NamedTuple):
     layout: DatabaseLayout
     is_loading: bool
     hides_cluster: bool
+    is_redirected: bool
     users: bytes
 
 
@@ -83,7 +85,11 @@ class _Unjoined(NamedTuple):
 
 def _info_steps(client: Client, text: SharedSteps[bytes]) -> Steps[Reply]:
     yield  # the other clients of this turn join before the text is begun
-    return Verbatim(b"txt", info_for(client, (yield from text.follow())))
+    return _info_reply(client, (yield from text.follow()))
+
+
+def _info_reply(client: Client, text: bytes) -> Reply:
+    return Verbatim(b"txt", info_for(client, with_role(client, text) if client.is_redirected else text))
 
 
 def _ready(reply: Reply) -> Steps[Reply]:
@@ -187,7 +193,9 @@ class Monitoring:
         users = user_fields(await self._users.total()) if "users" in names and not is_local else []
 
         # A crowd shares one text. It is begun after all of them have asked, so it is current for each.
-        question = _Question(names, layout, is_loading, hides_cluster(client), finished(users))
+        question = _Question(
+            names, layout, is_loading, hides_cluster(client), client.is_redirected, finished(users)
+        )
         text = self._texts.get(question)
         if text is None or text.has_begun:
             text = self._texts[question] = SharedSteps(lambda: in_slices(self._info_text(question)))
@@ -204,6 +212,7 @@ class Monitoring:
             for name in further.keys() & sections.keys():
                 sections[name] = finished((dict(split_lines(sections[name])) | further[name]).items())
         else:
+            own = {name: sections[name] for name in sections.keys() & OWN_SECTIONS if question.is_redirected}
             if self._siblings is not None:
                 self._siblings.add_to(sections)
             yield from self._reports.apply_rules(
@@ -214,6 +223,7 @@ class Monitoring:
                 forwarded=self._forwarded,
             )
             self._joined_sections |= sections.keys()
+            sections |= own
             if "users" in sections:
                 sections["users"] = question.users
 
@@ -303,7 +313,8 @@ class Monitoring:
             return False
 
         links: NodeConnections = client.pool.links
-        question = _Question(names, self._states.layout_of(links.identity), False, hides_cluster(client), b"")
+        layout = self._states.layout_of(links.identity)
+        question = _Question(names, layout, False, hides_cluster(client), client.is_redirected, b"")
         if names.isdisjoint(info.SUMMED_SECTIONS):
             return client.gather((), partial(self._join_info, client, question, (), names))
 
@@ -329,7 +340,7 @@ class Monitoring:
     ) -> bytes:
         for address, reply in zip(primaries, replies, strict=True):
             self._reports.take(address, asked, reply)
-        return client.encoded(Verbatim(b"txt", info_for(client, at_once(self._info_text(question)))))
+        return client.encoded(_info_reply(client, at_once(self._info_text(question))))
 
     def _gather_report(self, name: str, client: Client, words: list[bytes]) -> bool:
         routes: SlotOwners = client.pool.links.routes

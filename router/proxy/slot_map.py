@@ -52,10 +52,14 @@ def show_members_to(session: Session) -> None:
     session.notes = {**(session.notes or {}), _TOOL_NOTE: True}
 
 
+def is_tool(session: Session) -> bool:
+    """Whether this is one of our tools, or a member."""
+    return session.name == POLL_NAME or not {MEMBER_NOTE, _TOOL_NOTE}.isdisjoint(session.notes or ())
+
+
 def is_application(session: Session) -> bool:
     """Whether this is a client of the proxy, and none of our tools."""
-    is_tool = session.name == POLL_NAME or not {MEMBER_NOTE, _TOOL_NOTE}.isdisjoint(session.notes or ())
-    return is_plain(session) and not is_tool
+    return is_plain(session) and not is_tool(session)
 
 
 def naming_the_proxy(spec: CommandSpec) -> CommandSpec:

@@ -1,11 +1,17 @@
-"""Every address in CLUSTER NODES serves what a Redis Cluster node of its role serves."""
+"""Every address in CLUSTER NODES is a server of its role, and the router's port stands for the cluster."""
 
 import hashlib
+import shutil
+import subprocess
 from contextlib import ExitStack, closing
 
 import pytest
 
+from bench.harness.samples import rows
 from client.resp import ErrorReply
+from router.commands import has_keys
+from router.proxy.command_routing import rule_of
+from router.redirecting_port import PROXIED, TWOFOLD
 from tests.cluster.access import PASSWORD, open_socket
 from tests.cluster.line_client import Connection
 from tests.cluster.local import running_cluster
@@ -42,9 +48,14 @@ def connect(cluster):
 
 
 def listed(connect):
-    """The ports in CLUSTER NODES, and whether each is a master's."""
+    """The ports in the router's CLUSTER NODES, and whether each is a master's."""
     lines = [line.split() for line in connect()("CLUSTER NODES").decode().splitlines()]
     return {int(each[1].partition("@")[0].rpartition(":")[2]): "master" in each[2] for each in lines}
+
+
+def addresses(cluster, connect):
+    """The same, and the router's port."""
+    return listed(connect) | {cluster.router_port: False}
 
 
 def fill(cluster):
@@ -53,26 +64,28 @@ def fill(cluster):
         client.mset_nonatomic(dict.fromkeys(KEYS, 1))
 
 
-def test_each_address_gives_one_role(connect):
-    for port, is_master in listed(connect).items():
+def test_each_address_gives_one_role(cluster, connect):
+    for port, is_master in addresses(cluster, connect).items():
         ask = connect(port)
         hello = ask("HELLO 2")
         role = b"master" if is_master else b"slave"
         assert b"\nrole:%b\r" % role in ask("INFO replication")
+        assert b"\nrole:%b\r" % role in (everything := ask("INFO"))
+        assert b"\nredis_mode:cluster\r" in everything
         assert ask("ROLE")[0] == role
         assert hello[hello.index(b"role") + 1] == (b"master" if is_master else b"replica")
         assert hello[hello.index(b"mode") + 1] == b"cluster"
 
 
-def test_each_address_serves_the_commands_without_keys(connect):
-    for port in listed(connect):
+def test_each_address_serves_the_commands_without_keys(cluster, connect):
+    for port in addresses(cluster, connect):
         ask = connect(port)
         errors = {line: reply for line in WITHOUT_KEYS if isinstance(reply := ask(line), ErrorReply)}
         assert errors == {}, port
 
 
-def test_a_subscriber_at_each_address_hears_a_publisher_at_each(connect):
-    ports = list(listed(connect))
+def test_a_subscriber_at_each_address_hears_a_publisher_at_each(cluster, connect):
+    ports = list(addresses(cluster, connect))
     subscribers = [connect(port) for port in ports]
     for each in subscribers:
         assert each("SUBSCRIBE news") == [b"subscribe", b"news", 1]
@@ -80,6 +93,125 @@ def test_a_subscriber_at_each_address_hears_a_publisher_at_each(connect):
     for port in ports:
         connect(port)(f"PUBLISH news {port}")
         assert [each.read() for each in subscribers] == [[b"message", b"news", b"%d" % port]] * len(ports)
+
+
+def test_the_listed_addresses_divide_the_events_and_the_subscribers(cluster, connect):
+    ask = connect()
+    assert ask("CLUSTER NODES").count(b"myself") == 1
+    ports = sorted(listed(connect))
+    assert ports == cluster.ports
+    assert ask("CONFIG SET notify-keyspace-events Ex") == b"OK"
+
+    *at_nodes, at_router = subscribers = [connect(port) for port in (*ports, cluster.router_port)]
+    for each in subscribers:
+        each("SUBSCRIBE __keyevent@0__:expired")
+    with cluster.client() as client:
+        for key in KEYS:
+            client.set(key, 1, px=1)
+
+    assert sorted(at_router.read()[2] for _ in KEYS) == KEYS
+    assert sorted(event[2] for each in at_nodes for event in each.until_pong()) == KEYS
+    assert sum(connect(port)("PUBSUB NUMSUB __keyevent@0__:expired")[1] for port in ports) == len(subscribers)
+    assert ask("GRAPEVINE CONFIG RESET notify-keyspace-events") == []
+
+
+def test_tools_find_the_router_in_its_list(connect):
+    for introduction in ("HELLO 2 SETNAME grapevine-poll", "INFO local", "INFO"):
+        assert b"myself,slave,nofailover - " in connect()(introduction, "CLUSTER NODES"), introduction
+
+
+def test_the_primaries_answer_a_change_of_a_user_alike(connect):
+    primaries = [connect(port) for port, is_master in listed(connect).items() if is_master]
+    for line, reply in (("SETUSER brief on >a >b", b"OK"), ("SETUSER brief <a", b"OK"), ("DELUSER brief", 1)):
+        assert [each(f"ACL {line}") for each in primaries] == [reply] * len(primaries)
+    assert [each("ACL DELUSER brief") for each in primaries] == [0] * len(primaries)
+
+
+def test_the_proxy_has_each_command_without_keys_that_means_more_there():
+    """The others are redirected, or concern only the connection and the role."""
+    of_the_proxy = {spec.name for spec in rows() if rule_of(spec) and not has_keys(spec)}
+    others = {name for name in of_the_proxy - PROXIED - TWOFOLD if not name.startswith(("ft.", "namespace|"))}
+    assert others == {"debug", "exec", "hello", "reset", "role", "select"}
+
+
+def test_the_two_ports_give_the_same_answers(cluster, connect):
+    fill(cluster)
+    redirecting, proxy = connect(), connect(cluster.proxy_port)
+    assert redirecting("CONFIG SET slowlog-max-len 77") == b"OK"
+    assert {connect(port)("CONFIG GET slowlog-max-len")[1] for port in cluster.ports} == {b"77"}
+
+    slot = redirecting(f"CLUSTER KEYSLOT {KEYS[0].decode()}")
+    for line in (
+        "CONFIG GET slowlog-max-len dir",
+        f"CLUSTER COUNTKEYSINSLOT {slot}",
+        "INFO keyspace",
+        "DBSIZE",
+    ):
+        assert redirecting(line) == proxy(line), line
+
+    assert "GRAPEVINE CONFIG LOCAL" in redirecting("CONFIG SET zone a").text
+    assert redirecting("GRAPEVINE CONFIG RESET slowlog-max-len") == []
+
+
+def test_a_pause_at_the_router_holds_the_primaries(cluster, connect):
+    port = cluster.primaries()[0].port
+    ask, writer, observer = connect(), connect(port), connect(port)
+    assert ask("CLIENT PAUSE 60000 WRITE") == b"OK"
+    try:
+        writer.send("FLUSHDB")
+        wait_until(lambda: b"\nblocked_clients:1\r" in observer("INFO clients"), "the write waits")
+    finally:
+        assert ask("CLIENT UNPAUSE") == b"OK"
+    assert writer.read() == b"OK"
+
+
+def test_tracking_with_bcast_hears_of_all_shards(cluster, connect):
+    ask, receiver = connect(), connect()
+    client_id = receiver("CLIENT ID")
+    receiver("SUBSCRIBE __redis__:invalidate")
+    assert ask(f"CLIENT TRACKING ON REDIRECT {client_id} BCAST") == b"OK"
+    with cluster.client() as client:
+        client.mset_nonatomic(dict.fromkeys(KEYS, 2))
+
+    heard = set()
+    while heard != set(KEYS):
+        heard.update(receiver.read()[2])
+    assert ask("CLIENT GETREDIR") == client_id
+    assert ask("CLIENT TRACKING OFF", "CLIENT GETREDIR") == -1
+
+
+@pytest.mark.parametrize(("at_router", "number"), [(True, 5), (True, 99), (False, 5)])
+def test_after_a_refused_select_nothing_acts_on_another_database(cluster, connect, at_router, number):
+    fill(cluster)
+    ask = connect() if at_router else connect(cluster.primaries()[0].port)
+    own_key = ask("RANDOMKEY").decode()
+
+    for remedy in ("SELECT 0", "RESET"):
+        assert isinstance(ask(f"SELECT {number}"), ErrorReply)
+        for line in ("FLUSHDB", "DBSIZE", "SCAN 0", f"DEL {own_key}", f"EVAL {SCRIPT} 0"):
+            assert ask(line).text.startswith(f"ERR SELECT {number} was refused"), line
+        assert ask("MULTI", "FLUSHDB", "EXEC").text.startswith("EXECABORT")
+        assert ask("PING") == b"PONG"
+        assert ask(remedy, f"AUTH {PASSWORD}", "DBSIZE") > 0
+    assert connect()("DBSIZE") == len(KEYS)
+
+
+@pytest.mark.extended
+@pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
+def test_the_options_of_redis_cli_work_at_the_router(tmp_path):
+    with running_cluster(tmp_path / "cluster", shards=2, replicas=0, secured=False) as cluster:
+        fill(cluster)
+        address = f"127.0.0.1:{cluster.router_port}"
+        for options, expected in (
+            ("--bigkeys", "40 strings"),
+            ("--memkeys", "40 strings"),
+            ("--scan", "key:39"),
+            (f"--rdb {tmp_path}/dump.rdb", "finished with success"),
+            (f"--cluster check {address}", "40 keys in 2"),
+        ):
+            words = ["redis-cli", "-p", str(cluster.router_port), *options.split()]
+            done = subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
+            assert (done.returncode, expected in done.stdout + done.stderr) == (0, True), done
 
 
 def test_the_router_scans_and_flushes_all_shards_of_the_selected_database(cluster, connect):

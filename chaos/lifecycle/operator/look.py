@@ -16,7 +16,7 @@ from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView, observe_all
 from client.login import Login, acting_as
 from client.resp import ErrorReply
-from client.settings import as_dict
+from client.settings import as_dict, values_at
 from client.tls import close_at_once, open_stream, present_tls
 from client.topology import Address
 from gossip.slots import SLOT_COUNT, slot_of
@@ -146,7 +146,7 @@ async def _parameters(view: NodeView) -> dict[str, str]:
     """A proxy's CONFIG GET shows a primary's, so its own come from INFO."""
     if view.info.get("grapevine_router_mode") == "proxy":
         return {"maxclients": view.info["maxclients"], "http-port": view.info["grapevine_console_port"]}
-    values = await _texts(view.address, "CONFIG", "GET", "*")
+    values = await values_at(view)
     return {name: value for name, value in values.items() if name not in ("join", "replicaof", "slaveof")}
 
 

@@ -12,6 +12,7 @@ from node.engine.memory.span cimport Span, int64_to_bytes, span_bytes, span_of, 
 
 from node.engine.data.hidden_databases import own_database
 from node.engine.requests.databases import is_own_number
+from node.engine.requests.refused_select import forget_refused_select, note_refused_select
 from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError, Failure
 
 
@@ -86,6 +87,12 @@ cdef bytes _select_refusal(Session s, int64_t database):
     return b"ERR DB index is out of range"
 
 
+# Whether a cluster client has asked for a whole database, which only the proxy serves. A script's session has a negative id.
+cdef bint _exists_elsewhere(Session s, int64_t database) except -1:
+    is_cluster_client = s.proxy_layout is None and s.key_prefix is None and s.id >= 0
+    return is_cluster_client and s.engine.plain_clients_hint is not None and s.engine.database_layout.is_whole(database)
+
+
 cdef int _select(Session s) except -1:
     cdef int64_t database = 0
     if not s.int64_at(1, &database):
@@ -101,6 +108,8 @@ cdef int _select(Session s) except -1:
             return s.reply_error_bytes(b"ERR SELECT cannot leave database %d here, because it is whole" % whole_database(s))
         return s.reply_ok()
     elif (s.proxy_layout is not None or (s.engine.cluster and database != 0)) and _select_refusal(s, database) is not None:
+        if _exists_elsewhere(s, database):
+            note_refused_select(s, span_bytes(s.argv[1]))
         return s.reply_error_bytes(_select_refusal(s, database))
     elif database >= s.keyspace.shown_count:
         database = -1
@@ -108,7 +117,10 @@ cdef int _select(Session s) except -1:
         return s.reply_error("ERR DB index is out of range on a replica of this node: raise its cluster-databases")
     if database < 0 or database >= s.keyspace.database_count:
         return s.reply_error("ERR DB index is out of range")
+
     s.database = <int> database
+    if s.notes is not None:
+        forget_refused_select(s)
     return s.reply_ok()
 
 

@@ -12,6 +12,7 @@ class Command:
     spec: Any
     number: int
     databases: int
+    uses_selected_database: bool
     """0 if the command uses no database."""
     children: dict[bytes, Command] | None
     calls: int

@@ -154,6 +154,10 @@ cdef class Command:
         elif not self.is_compiled and self.handler is None:
             raise ValueError(f"command {self.name}: neither a compiled function nor a handler answers it")
 
+    @property
+    def uses_selected_database(self):
+        return self.databases in (DATABASES_SELECTED, DATABASES_UNPREFIXED, DATABASES_MOVE, DATABASES_COPY)
+
     def __dealloc__(self):
         free(self.timings)
         free(self.key_runs)
