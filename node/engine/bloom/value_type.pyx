@@ -33,6 +33,7 @@ from node.engine.memory.entry cimport TYPE_BLOOM
 from node.engine.memory.hashing cimport HashKey, hash_key_of, hash_length_and_span
 from node.engine.memory.span cimport int64_to_bytes, span_of
 from node.engine.memory.long_copy cimport copy_long
+from node.engine.memory.pages cimport move_long
 from node.engine.memory.moves cimport Mover, Progress, move_block
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
 from node.engine.structures.module_type cimport (
@@ -544,7 +545,7 @@ cdef int _add_filter(
     if not _append(store.heap, bloom, <int64_t> capacity, <uint32_t> len_bytes, <uint32_t> hash_count):
         raise MemoryError("no memory for a Bloom filter")
     if bits != NULL:
-        copy_long(bloom.last.bits, bits, len_bytes)
+        move_long(bloom.last.bits, span_of(bits, <Py_ssize_t> len_bytes))
     bloom.item_count += <int64_t> items
     return 0
 

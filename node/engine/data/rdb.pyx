@@ -43,6 +43,7 @@ from libc.stdint cimport INT32_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_drop_front, buf_free
+from node.engine.memory.pages cimport begin_spending, release_pages
 from node.engine.memory.crc64 cimport crc64_update
 from node.engine.memory.entry cimport (
     ENCODING_LARGE, TYPE_HASH, TYPE_STRING, Entry, entry_encoding, entry_expiry_ms, entry_key, entry_type, entry_value, is_module_type,
@@ -333,6 +334,17 @@ cdef class Decoder(ValueReader):
     cdef void _sum(self) noexcept:
         self._crc = crc64_update(self._crc, self._unsummed, self._at - self._unsummed)
         self._unsummed = self._at
+
+    cdef void _spend(self, Span text) noexcept:
+        if type(self) is not Decoder or self._buf.used_bytes == 0:  # a subclass copies the piece, and a caller keeps its bytes
+            ValueReader._spend(self, text)
+            return
+
+        self._crc = crc64_update(self._crc, self._unsummed, self._cursor - self._unsummed)
+        self._unsummed = self._cursor
+        if text.at == self._text.data:
+            release_pages(self._at, 0, self._cursor - self._at)
+        begin_spending(text)
 
     # Prefetches the buckets of the next string entries, so that their cache misses overlap. It is only a hint, and stores nothing.
     cdef int _scout(self) except -1:

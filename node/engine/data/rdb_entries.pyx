@@ -1,6 +1,6 @@
 """Copies the entries of a node's snapshot under the names that clients use, so that those of several shards can form one file.
 
-It must fit beside a full cache in a small container. So values pass through in pieces: only one element, a stream's consumer groups
+It must fit beside a full cache in a small container. So values pass through in pieces: only one element, a stream's consumers
 or the value of a module type is ever in memory. The snapshot's checksum is what finds damage.
 """
 
@@ -9,7 +9,16 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from node.engine.data.keyspace cimport EXPIRY_NONE
 from node.engine.data.rdb cimport EXPECT_AUX_VALUE, EXPECT_KEY, EXPECT_OPCODE, EXPECT_VALUE, Decoder, Expecting
-from node.engine.data.rdb_values cimport PIECE_NONE, PIECE_STREAM_NODE, PIECE_STREAM_TAIL, PIECE_STRING
+from node.engine.data.rdb_values cimport (
+    PIECE_CONSUMER_PENDING,
+    PIECE_CONSUMERS,
+    PIECE_NONE,
+    PIECE_PENDING,
+    PIECE_RELEASED_ID,
+    PIECE_STREAM_NODE,
+    PIECE_STREAM_TAIL,
+    PIECE_STRING,
+)
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_drop_front, buf_free
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.rdb_length cimport write_length
@@ -154,6 +163,8 @@ cdef class EntryCopier(Decoder):
             return self._string(&text) and self._string(&text) and self._next_element()
         if self._piece == PIECE_STREAM_TAIL:
             return self._pass_stream_tail()
+        if self._piece in (PIECE_PENDING, PIECE_CONSUMER_PENDING, PIECE_RELEASED_ID):
+            return self._pass_pending()
         return Decoder.value_piece(self)
 
     cdef int _add(self, Span name, Span value) except -1:
@@ -186,6 +197,23 @@ cdef class EntryCopier(Decoder):
         if self._string_left_bytes == 0:
             self._piece = PIECE_NONE
         return self._cursor != self._at
+
+    cdef bint _pass_pending(self) except -1:
+        cdef StreamId id
+        cdef const uint8_t *delivered_ms
+        cdef uint64_t times
+        if not self._raw_id(&id):
+            return False
+        if self._piece == PIECE_PENDING and not (self._fixed(8, &delivered_ms) and self._plain_length(&times)):
+            return False
+
+        self._left -= 1
+        if self._left > 0:
+            return True
+        if self._piece == PIECE_PENDING:
+            self._piece = PIECE_CONSUMERS
+            return True
+        return self._next_group() if self._piece == PIECE_RELEASED_ID else self._next_consumer()
 
     cdef bint _pass_stream_tail(self) except -1:
         cdef Stream *stream = <Stream *> self._builder.object

@@ -72,7 +72,7 @@ cdef class ValueReader:
     cdef uint64_t _groups_left
     cdef uint64_t _consumers_left
     cdef uint64_t _producers_left
-    cdef dict _pending  # the group's pending entries that no consumer has claimed yet: id -> (delivery time, count)
+    cdef uint64_t _unowned_count  # of the group's pending entries, whose consumers have not been read yet
     cdef dict _templates  # the field names of compact hashes, by template id; None until there is one
     cdef list _names  # the field names of the current compact hash
 
@@ -84,6 +84,8 @@ cdef class ValueReader:
     cdef bint value_piece(self) except -1
     # Stores the complete value under a key. Returns 0 if the value was empty.
     cdef bint put_value(self, int database, Key *key, int64_t expire_ms) except -1
+    # Lets the copy of this text, with which the current piece ends, take its pages (pages.pyx). `end_spending` must follow.
+    cdef void _spend(self, Span text) noexcept
     cdef int _next_element(self) except -1
     cdef bint _module_piece(self) except -1
     cdef bint _module_field(self, ModuleField *field) except -1

@@ -33,13 +33,19 @@ from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.entry cimport TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_STREAM, TYPE_ZSET
 from node.engine.structures.groups cimport (
     NOT_KNOWN,
+    StreamPending,
     group_consumer,
     group_consumer_add,
+    group_pending,
     pending_add,
+    pending_assign,
+    pending_consumer,
     stream_group,
     stream_group_add,
 )
 from node.engine.memory.lzf cimport LZF_GROWTH_MAX, lzf_unpack
+from node.engine.memory.pages cimport LARGE_BYTES, begin_spending, end_spending, move_long
+from node.engine.memory.value cimport Value, value_bytes
 from node.engine.structures.packed cimport PACKED_INTSET, PACKED_LISTPACK, PACKED_ZIPLIST, Packed, packed_next, packed_open
 from node.engine.data.rdb_stream cimport read_raw_id, read_stream_node
 from node.engine.memory.run cimport RUN_INTEGER, Item, item_text
@@ -241,6 +247,16 @@ cdef bint _add_short_elements(ValueReader reader) except -1:
     return taken != begin
 
 
+cdef int _put_large_string(ValueReader reader, int database, Key *key, int64_t expire_ms) except -1:
+    cdef Value *value = reader.keyspace.new_value(reader._string_value.len_bytes)
+    reader._spend(reader._string_value)
+    move_long(value_bytes(value), reader._string_value)
+    end_spending()
+
+    reader.keyspace.put_own(database, key, value, expire_ms)
+    return 0
+
+
 cdef class ValueReader:
     def __cinit__(self, Keyspace keyspace not None, **_):
         self.keyspace = keyspace
@@ -274,6 +290,7 @@ cdef class ValueReader:
             raise self._refusal(KIND_NAMES.get(kind, "value of unknown type"), kind)
         type, self._piece = BEGINNINGS[kind]
         self._kind = kind
+        self._unowned_count = 0
         self._field_expiry_ms = -1
         self._earliest_ms = 1  # the preview formats store absolute expiry times
         return self._builder.begin(type)
@@ -379,6 +396,10 @@ cdef class ValueReader:
         self._piece = PIECE_NONE
         return True
 
+    cdef void _spend(self, Span text) noexcept:
+        if text.at == self._text.data:
+            begin_spending(text)
+
     # Advances to the next element. Always returns 1, so that callers can return its result.
     cdef int _next_element(self) except -1:
         self._left -= 1
@@ -479,6 +500,7 @@ cdef class ValueReader:
         cdef const uint8_t *at
         cdef int64_t delivered_ms
         cdef uint64_t times
+        cdef StreamPending *pending
         if self._piece == PIECE_STREAM_NODE:
             if not self._string(&value):
                 return False
@@ -509,9 +531,10 @@ cdef class ValueReader:
             memcpy(&delivered_ms, at, 8)
             if not self._plain_length(&times):
                 return False
-            if (id.ms, id.seq) in self._pending:
+            if group_pending(self._group, id) != NULL:
                 raise self._damage(f"entry {id.ms}-{id.seq} is pending twice in a group")
-            self._pending[id.ms, id.seq] = (delivered_ms, <int64_t> times)
+            pending_add(self.keyspace.store.heap, stream, self._group, NULL, id, delivered_ms, <int64_t> times)
+            self._unowned_count += 1
             self._left -= 1
             self._piece = PIECE_PENDING if self._left > 0 else PIECE_CONSUMERS
             return True
@@ -535,13 +558,13 @@ cdef class ValueReader:
         # PIECE_CONSUMER_PENDING or PIECE_RELEASED_ID
         if not self._raw_id(&id):
             return False
-        found = self._pending.pop((id.ms, id.seq), None)
-        if found is None:
+        pending = group_pending(self._group, id)
+        if pending == NULL or pending_consumer(pending) != NULL:
             raise self._damage(f"entry {id.ms}-{id.seq} is a consumer's and not its group's, or two consumers'")
-        delivered_ms, deliveries = found
         if self._piece == PIECE_RELEASED_ID:
-            delivered_ms = next_position(self._consumer)
-        pending_add(self.keyspace.store.heap, stream, self._group, self._consumer, id, delivered_ms, deliveries)
+            pending.delivered_ms = next_position(self._consumer)
+        pending_assign(self.keyspace.store.heap, stream, self._group, pending, self._consumer)
+        self._unowned_count -= 1
         self._left -= 1
         if self._left > 0:
             return True
@@ -570,8 +593,8 @@ cdef class ValueReader:
         return self._next_group()
 
     cdef int _next_group(self) except -1:
-        if self._pending:
-            raise self._damage(f"{len(self._pending)} pending entries of a group are no consumer's")
+        if self._unowned_count:
+            raise self._damage(f"{self._unowned_count} pending entries of a group are no consumer's")
         if self._groups_left == 0:
             self._piece = PIECE_IDEMPOTENCY if self._kind >= KIND_IDEMPOTENT_STREAM else PIECE_NONE
         else:
@@ -596,7 +619,6 @@ cdef class ValueReader:
         if stream_group(stream, name) != NULL:
             raise self._damage(f"group {span_bytes(name)[:40]!r} is twice in a stream")
         self._group = stream_group_add(self.keyspace.store.heap, stream, name, last, <int64_t> entries_read)
-        self._pending = {}
         self._piece = PIECE_PENDING if self._left > 0 else PIECE_CONSUMERS
         return True
 
@@ -712,6 +734,8 @@ cdef class ValueReader:
             return True
         if not self._module_field(&field):
             return False
+        if field.text.len_bytes >= LARGE_BYTES:
+            self._spend(field.text)
         try:
             if field.kind == FIELD_END:
                 self._builder.loader.finish()
@@ -720,6 +744,8 @@ cdef class ValueReader:
                 self._builder.loader.take(&field)
         except ValueError as reason:
             raise self._damage(f"a value of the module type {MODULE_TYPES[self._builder.type].name} is invalid: {reason}") from None
+        finally:
+            end_spending()
         return True
 
     cdef bint _module_field(self, ModuleField *field) except -1:
@@ -828,10 +854,14 @@ cdef class ValueReader:
         return 0
 
     cdef bint put_value(self, int database, Key *key, int64_t expire_ms) except -1:
-        if self._kind == KIND_STRING:
+        if self._kind != KIND_STRING:
+            return self._builder.finish(database, key, expire_ms)
+
+        if self._string_value.len_bytes < LARGE_BYTES:
             self.keyspace.put_string(database, key, self._string_value, expire_ms)
-            return True
-        return self._builder.finish(database, key, expire_ms)
+        else:
+            _put_large_string(self, database, key, expire_ms)
+        return True
 
     # --- primitives: they move _cursor, and return 0 (leaving it anywhere) when bytes are missing --------------
     cdef bint _fixed(self, Py_ssize_t want_bytes, const uint8_t **at) noexcept:

@@ -17,7 +17,7 @@ from node.engine.json.text cimport Parser, Printer, double_of
 from node.engine.memory.alloc cimport heap_admits, heap_give
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_free
 from node.engine.memory.checkpoints cimport checkpoint
-from node.engine.memory.long_copy cimport copy_long
+from node.engine.memory.pages cimport begin_spending, end_spending, move_long, release_spent
 from node.engine.data.collections cimport Edit
 from node.engine.memory.entry cimport TYPE_JSON, entry_mutable_bytes, entry_type
 from node.engine.memory.hashing cimport HashKey, hash_span
@@ -48,7 +48,7 @@ cdef Object *_large_copy(Store *store, Span document, bint may_halt) noexcept no
         return NULL
     block.len_bytes = <size_t> document.len_bytes
     if may_halt:
-        copy_long(value_bytes(block), document.at, block.len_bytes)
+        move_long(value_bytes(block), document)
     else:
         memcpy(value_bytes(block), document.at, block.len_bytes)
     cdef Object *large = document_around(store, block)
@@ -233,7 +233,12 @@ cdef class Loader(ModuleLoader):
         cdef Span document = span_of(parser.out.data, parser.out.used_bytes)
         if document.len_bytes <= INLINE_BYTES_MAX:
             return buf_append_span(&self.run, document)
-        self.value = _allocated(_large_copy(self.store, document, True))
+
+        release_spent(field.text, 0, field.text.len_bytes)
+        begin_spending(document)
+        cdef Object *large = _large_copy(self.store, document, True)
+        end_spending()
+        self.value = _allocated(large)
         return 0
 
     cdef int finish(self) except -1:

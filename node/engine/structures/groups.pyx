@@ -335,6 +335,7 @@ cdef Stream *_shed(Heap *heap, Stream *s, StreamGroup *group, StreamConsumer *co
 
 
 # --- pending entries -------------------------------------------------------------------------------------
+# A file lists a group's pending entries before their consumers. So a loader adds them with the consumer NULL, and assigns them later.
 
 cdef bint pending_seek(const Ordered *pending, StreamId least, OrderedCursor *cursor) noexcept nogil:
     return ordered_seek(pending, _by_id, &least, False, cursor)
@@ -376,7 +377,8 @@ cdef StreamPending *pending_add(
     s.head.used_bytes += heap_block_bytes(pending, sizeof(StreamPending))
     try:
         _insert(heap, s, &group.pending, pending)
-        _insert(heap, s, &consumer.pending, pending)
+        if consumer != NULL:
+            _insert(heap, s, &consumer.pending, pending)
     except MemoryError:
         _take_out(heap, s, &group.pending, pending)  # if it got that far
         s.head.used_bytes -= heap_block_bytes(pending, sizeof(StreamPending))
@@ -393,7 +395,8 @@ cdef int pending_assign(
     if pending_consumer(pending) == consumer:
         return 0
     _insert(heap, s, &consumer.pending, pending)
-    _take_out(heap, s, &pending_consumer(pending).pending, pending)
+    if pending_consumer(pending) != NULL:
+        _take_out(heap, s, &pending_consumer(pending).pending, pending)
     pending_keep(s, group, pending)
     pending.held = word_of(consumer, word_count(pending.held))
     return 0

@@ -558,3 +558,18 @@ def test_a_cluster_takes_hidden_databases_from_its_own_members_only() -> None:
     name = SLOTS_ARRIVING
     member = finished(b"\xfa" + bytes([len(name)]) + name + b"\x011\xfe\x01")
     Decoder(Keyspace(cluster=True, databases=1, hidden=2), keep_expired=True).feed(member)
+
+
+@pytest.mark.parametrize("piece_bytes", [1 << 20, 1 << 30])
+def test_a_large_string_takes_the_pages_of_the_buffer_and_not_the_callers(piece_bytes: int) -> None:
+    contents = {(0, b"large"): (random.Random(0).randbytes(9 << 20), -1), (0, b"small"): (b"1", -1)}
+    snapshot = encoded(keyspace_with(contents))
+    checksum = crc64(snapshot)
+
+    loaded = Keyspace(clock_ms=NOW_MS)
+    decoder = Decoder(loaded, keep_expired=True)
+    for at in range(0, len(snapshot), piece_bytes):
+        decoder.feed(memoryview(snapshot)[at : at + piece_bytes])
+
+    assert decoder.done
+    assert (contents_of(loaded), crc64(snapshot)) == (contents, checksum)
