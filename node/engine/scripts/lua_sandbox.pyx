@@ -228,8 +228,14 @@ cdef bint _may_grow(Machine *machine, size_t more_bytes) noexcept:
     return True
 
 
-cdef void *_allocate(void *owner, void *block, size_t old_bytes, size_t new_bytes) noexcept:
+# What malloc takes for a block. For a short string, that is up to twice what Lua asks for.
+cdef inline size_t _held_bytes(size_t asked_bytes) noexcept:
+    return 0 if asked_bytes == 0 else max((asked_bytes + 23) & ~<size_t> 15, <size_t> 32)
+
+
+cdef void *_allocate(void *owner, void *block, size_t old_asked_bytes, size_t asked_bytes) noexcept:
     cdef Machine *machine = <Machine *> owner
+    cdef size_t old_bytes = _held_bytes(old_asked_bytes), new_bytes = _held_bytes(asked_bytes)
     cdef void *moved
     if machine.due and machine.running:
         _leave_if_late(machine)
@@ -242,9 +248,9 @@ cdef void *_allocate(void *owner, void *block, size_t old_bytes, size_t new_byte
     ):
         if not _may_grow(machine, new_bytes - old_bytes):
             return NULL
-    moved = realloc(block, new_bytes)
+    moved = realloc(block, asked_bytes)
     if moved == NULL:
-        return block if new_bytes <= old_bytes else NULL  # Lua assumes that shrinking never fails
+        return block if asked_bytes <= old_asked_bytes else NULL  # Lua assumes that shrinking never fails
     machine.used_bytes += new_bytes - old_bytes
     return moved
 
