@@ -284,7 +284,7 @@ class Account:
         self.enabled = False
         self.nopass = False
         self.sanitizes = True  # RESTORE: every payload is checked in any case
-        self.passwords: list[str] = []  # SHA-256, hexadecimal
+        self.passwords: dict[str, None] = {}  # SHA-256, hexadecimal; an ordered set
         self.permissions = [Permissions(all_channels=self.all_channels_at_first)]
 
     @classmethod
@@ -324,7 +324,7 @@ class Account:
             case "skip-sanitize-payload" | "sanitize-payload":
                 self.sanitizes = rule.lower() == "sanitize-payload"
             case "nopass" | "resetpass":
-                self.nopass, self.passwords = rule.lower() == "nopass", []
+                self.nopass, self.passwords = rule.lower() == "nopass", {}
             case "clearselectors":
                 del self.permissions[1:]
             case "reset":
@@ -348,10 +348,9 @@ class Account:
             )
         if rule[0] in ">#":
             self.nopass = False
-            if digest not in self.passwords:
-                self.passwords.append(digest)
+            self.passwords[digest] = None
         elif digest in self.passwords:
-            self.passwords.remove(digest)
+            del self.passwords[digest]
         else:
             raise RuleError("The password you are trying to remove from the user does not exist")
 

@@ -334,7 +334,7 @@ class Users:
         """Whether the user is enabled, and this is one of its passwords or tokens."""
         account = self.accounts.get(name)
         digest = password_digest(password)
-        known = [_NOBODY] if account is None else account.passwords or [_NOBODY]
+        known = [_NOBODY] if account is None else list(account.passwords) or [_NOBODY]
         right = any([hmac.compare_digest(digest, each) for each in known])  # noqa: C419  all of them, always
         if account is not None and account.nopass:
             masterauth = password_digest(as_bytes(self._config.text("masterauth")))
@@ -411,7 +411,7 @@ class Users:
         """
         default, present = accounts.get(DEFAULT) or Account.default(), self.accounts[DEFAULT]
         if default.nopass and (DEFAULT not in accounts or self._config.text("requirepass")):
-            default.nopass, default.passwords = present.nopass, list(present.passwords)
+            default.nopass, default.passwords = present.nopass, dict(present.passwords)
         if DEFAULT not in accounts:
             default.enabled = present.enabled
         return {**accounts, DEFAULT: default}
@@ -628,7 +628,7 @@ class Users:
         """Adds `resetpass` to the line of `default`, so that `requirepass` brings no old password back."""
         default, start = self.accounts[DEFAULT], f"user {DEFAULT} "
         first = self._first_password
-        is_first = default.passwords == [password_digest(as_bytes(first))]
+        is_first = list(default.passwords) == [password_digest(as_bytes(first))]
         if default.nopass or is_first or not (first or self._config.text("requirepass")):
             return line
         return f"{start}resetpass {line.removeprefix(start)}" if line.startswith(start) else line

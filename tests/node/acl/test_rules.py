@@ -88,3 +88,11 @@ def test_the_description_repeats_nothing_and_drops_what_was_overruled(node):
 def test_an_empty_word_in_a_selector_is_a_syntax_error():
     with pytest.raises(RuleError, match="Syntax error"):
         Ours().users.set_user("app", ['(+get "")'])
+
+
+def test_very_many_passwords_keep_their_order():
+    """A search of all earlier ones for each would take minutes."""
+    passwords = [str(number) for number in range(100_000)]
+    users = Ours().users
+    users.set_user("u", [f">{each}" for each in (*passwords, "0")])
+    assert list(users.accounts["u"].passwords) == [password_digest(each.encode()) for each in passwords]
