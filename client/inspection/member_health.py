@@ -6,7 +6,7 @@ but the standard library.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum, unique
 from typing import TYPE_CHECKING, Final
 
@@ -145,6 +145,16 @@ def disk_failure(info: Mapping[str, str]) -> str:
     """Why a node with this INFO cannot write the files that it needs as a primary; '' if it can."""
     as_redis_says = "cannot write the AOF" if info.get("aof_last_write_status") == "err" else ""
     return info.get("grapevine_disk_failure", as_redis_says)
+
+
+def disk_trouble(views: Iterable[NodeView]) -> str:
+    """Names the first of these nodes that cannot write its files, with the reason and the remedy; or ''."""
+    for view in views:
+        if why := disk_failure(view.info):
+            return f"{view.address} {ProblemKind.DISK_FAILED.value} ({why}): free or repair its disk"
+        if view.info.get("rdb_last_bgsave_status") == "err":
+            return f"{view.address} {ProblemKind.SAVE_FAILED.value} (see its log): free or repair its disk"
+    return ""
 
 
 def is_left_out(replica_id: str, info: Mapping[str, str]) -> bool:

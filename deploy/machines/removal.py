@@ -20,6 +20,7 @@ from client.connection import ConnectionLost, NoAnswer
 from client.errors import Failed
 from client.inspection.app_hosts import app_routers
 from client.inspection.finding import Finding
+from client.inspection.member_health import disk_trouble
 from client.inspection.node_view import NodeView, call_as_tool, observe_all
 from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, repeated_failure
@@ -262,6 +263,9 @@ class _Removal:
     async def _check_progress(self, views: Sequence[NodeView], pending: str) -> None:
         """Raises Failed, unless a large slot or snapshot explains the wait."""
         primaries = [each for each in views if each.owned]
+        leaving = {each.id for each in self.found.here}
+        if trouble := disk_trouble(each for each in primaries if each.id not in leaving):
+            raise Failed(f"{self.machine} is not removed, because the slots cannot be saved: {trouble}")
         for each in primaries:
             if why := await repeated_failure(each.address):
                 raise Failed(f"{self.machine} is not removed, because slots cannot be moved: {why}")

@@ -22,6 +22,7 @@ import trio
 
 from client.call import Refused, call_ok
 from client.errors import Failed
+from client.inspection.member_health import disk_trouble
 from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, can_bind, is_free
 from client.slot_moves import Interrupted, is_moving, repeated_failure
@@ -63,7 +64,7 @@ if TYPE_CHECKING:
 ORDER_MS: Final = 15_000  # timeout of a command that needs a vote
 POLL_INTERVAL_S: Final = 0.2
 STALL_TIMEOUT_S: Final = 60.0  # the longest wait without progress; a replica's full sync has no limit
-FULL_TIMEOUT_S: Final = 10.0  # the same while a full shard refuses slots
+FULL_TIMEOUT_S: Final = 10.0  # the same while a shard with full memory or a full disk refuses slots
 
 
 async def scale(
@@ -333,6 +334,9 @@ class _Scaling:
             pending = waits or (f"{going} to be removed" if going else "")
             if pending != waiting or not waiting:
                 waiting, since = pending, trio.current_time()
+            trouble = _disk_trouble(step, views)
+            if trouble and trio.current_time() - since > FULL_TIMEOUT_S:
+                raise Failed(f"the slots cannot be saved: {trouble}")
             busy = any(
                 view.loading or (_has_to_save(view) and view.number("rdb_bgsave_in_progress"))
                 for view in views.values()
@@ -350,7 +354,7 @@ class _Scaling:
                     continue
                 raise Failed(f"timed out: {waiting}; logs: {self._directory}/*/node.log{self._refusal}")
             if waits:
-                self._show(step, waits)
+                self._show(step, f"{waits}; {trouble}" if trouble else waits)
                 await trio.sleep(
                     POLL_INTERVAL_S + 6 * pause_ms(plan.node_count) / 1000
                 )  # each poll loads every node
@@ -449,6 +453,14 @@ async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
 
 def _has_to_save(view: NodeView) -> bool:
     return bool(view.number("grapevine_rdb_save_due"))
+
+
+def _disk_trouble(step: ScaleStep, views: Mapping[int, NodeView]) -> str:
+    """`disk_trouble` of the nodes whose files the step waits for."""
+    targets = {move.target for move in step.moves}
+    return disk_trouble(
+        view for view in views.values() if view.id in targets or (view.owned and _has_to_save(view))
+    )
 
 
 def _zones(plan: ClusterPlan) -> dict[int, str]:

@@ -16,6 +16,7 @@ from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.app_hosts import servers_among
 from client.inspection.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer, members_at
 from client.inspection.health import SPARES_ALLOWED, find_troubles
+from client.inspection.member_health import disk_trouble
 from client.inspection.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
 from client.topology import Address, BadView
@@ -39,6 +40,7 @@ POLL_INTERVAL_S: Final = 0.3
 START_S: Final = 30.0
 LINK_S: Final = 10.0  # for a new replica to connect; copying the data does not count
 FIRST_REPLICAS: Final = 1  # as with `grapevine up`
+STILL_S: Final = 5.0  # without progress for this long, all members are asked about their disks
 CALM_S: Final = 3.0  # after a shape change, pods need a moment to offer to leave, which causes more moves
 MORE: Final = "needed"  # the last word of the to-do text when only nodes are missing
 
@@ -166,6 +168,14 @@ async def _spread(views: list[NodeView], shape: Shape, reporter: Reporter, stop:
         views = list((await wait_healthy(servers_among(views))).values())
 
 
+async def _disk_trouble(address: Address) -> str:
+    try:
+        seen = await members_at(address)
+    except Failed:  # the next poll reports that
+        return ""
+    return disk_trouble(view for view in seen.values() if isinstance(view, NodeView))
+
+
 async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.Event) -> int:
     """Sets the wanted shape, and reports the progress. Returns 0 when the cluster has that shape.
 
@@ -176,6 +186,7 @@ async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.E
     if isinstance(reply, ErrorReply):
         raise Failed(f"{address}: {reply.text}")
     calm = 0
+    to_do, trouble, asked_s = "", "", trio.current_time()
     while not stop.is_set():
         try:
             target = (await observe(address, SHAPE_TIMEOUT_MS)).shape
@@ -189,7 +200,12 @@ async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.E
             return 0
         if target.to_do.endswith(MORE):
             raise Failed(f"{target.to_do} for {shape}: start them, and scaling continues automatically")
-        reporter.progress(f"scaling to {shape}: {target.to_do or 'final check'}")
+
+        if target.to_do != to_do:
+            to_do, trouble, asked_s = target.to_do, "", trio.current_time()
+        elif trio.current_time() - asked_s > STILL_S:
+            trouble, asked_s = await _disk_trouble(address), trio.current_time()
+        reporter.progress(f"scaling to {shape}: {to_do or 'final check'}" + f"; {trouble}" * bool(trouble))
         await trio.sleep(POLL_INTERVAL_S)
     reporter.note("scaling continues in the background; grapevine status shows the progress")
     return 130

@@ -111,3 +111,26 @@ def test_writes_move_away_from_a_full_disk_and_the_tools_say_why(tmp_path: Path)
         allow_writing([pid], allowed=True)
         wait_until(lambda: troubles() == [], describe=troubles)
         assert cluster.node(old).info()["role"] == "slave"
+
+
+@pytest.mark.long
+def test_scale_names_the_node_that_cannot_save_its_new_slots(tmp_path: Path) -> None:
+    settings = ("appendonly=no", "save=3600 1")
+    with running_cluster(tmp_path, shards=2, replicas=0, settings=settings) as cluster:
+        with cluster.node(cluster.proxy_port) as proxy:
+            proxy.mset(dict.fromkeys(map(str, range(1000)), "v"))
+        pids = [cluster.pid(port) for port in cluster.ports]
+        for pid in pids:  # the small state files still fit
+            resource.prlimit(pid, resource.RLIMIT_FSIZE, (4096, resource.RLIM_INFINITY))
+
+        refused = grapevine("scale", "--dir", str(tmp_path), "--shards", "1", "--yes")
+        said = " ".join((refused.stdout + refused.stderr).split())
+        assert refused.returncode == 1
+        assert "cannot write its files" in said
+        assert "File too large): free or repair its disk" in said
+
+        allow_writing(pids, allowed=True)
+        wait_until(lambda: grapevine("status", "--dir", str(tmp_path)).returncode == 0)
+        assert grapevine("scale", "--dir", str(tmp_path), "--shards", "1", "--yes").returncode == 0
+        with cluster.node(cluster.proxy_port) as proxy:
+            assert proxy.dbsize() == 1000
