@@ -18,13 +18,14 @@ from node.config.redis_conf import BY_ANY_NAME
 from node.config.siblings import Siblings
 from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
-from node.engine.memory.glob import matches
+from node.engine.memory.glob import matching
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.replication.report import reset_syncs
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
+PATTERNS_MAX: Final = 4096  # each is tried on every parameter, while other clients wait
 _ANNOUNCED_ADDRESS: Final = [f"cluster-announce-{each}" for each in ("ip", "port", "tls-port")]
 
 
@@ -32,12 +33,16 @@ def get(session: Session, args: list[bytes]) -> Reply:
     """CONFIG GET pattern ...: every parameter that fits one of the patterns."""
     config = process_of(session).config
     found: dict[bytes, Reply] = {}
-    for pattern in with_checkpoints(args[2:], 200 * len(BY_ANY_NAME)):
+    patterns = dict.fromkeys(args[2:])
+    if sum(map(_is_glob, patterns)) > PATTERNS_MAX:
+        raise CommandError(f"ERR CONFIG GET takes at most {PATTERNS_MAX} patterns with wildcards: use *")
+
+    for pattern in with_checkpoints(patterns, 32 * len(BY_ANY_NAME)):
         if pattern == b"*":
             found |= config.rendered(_encoded_values)
-        elif pattern.translate(None, b"*?[") != pattern:
+        elif _is_glob(pattern):
             values = config.rendered(_encoded_values)
-            found |= {name: values[name] for name in values if matches(pattern, name, ignore_case=True)}
+            found |= {name: values[name] for name in matching(pattern, list(values), ignore_case=True)}
         elif (text := config.show(shown(pattern.lower()))) is not None and pattern.lower() not in found:
             found[pattern] = as_bytes(text)
 
@@ -46,6 +51,10 @@ def get(session: Session, args: list[bytes]) -> Reply:
     if secret and (config.is_member or Siblings.of(config)):
         found |= dict.fromkeys(secret, b"")
     return found
+
+
+def _is_glob(pattern: bytes) -> bool:
+    return pattern.translate(None, b"*?[") != pattern
 
 
 def _encoded_values(config: Config) -> dict[bytes, bytes]:

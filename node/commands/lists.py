@@ -66,6 +66,7 @@ COMMANDS = (
     ),
     _list(
         "lpop", -2, "write fast",
+        internal_flags="stoppable",
         keys=_TAKE, since="1.0.0", arguments="key:key [count:integer]",
         complexity="O(N) in the number of elements answered",
         event=KeyEvent("l", "lpop"), retry=False,
@@ -73,6 +74,7 @@ COMMANDS = (
     ),
     _list(
         "rpop", -2, "write fast",
+        internal_flags="stoppable",
         keys=_TAKE, since="1.0.0", arguments="key:key [count:integer]",
         complexity="O(N) in the number of elements answered",
         event=KeyEvent("l", "rpop"), retry=False,
@@ -134,6 +136,7 @@ COMMANDS = (
     ),
     _list(
         "lmpop", -4, "write",
+        internal_flags="stoppable",
         keys=(KeySpec("RW access delete", counted=True),), since="7.0.0",
         arguments="numkeys:integer key:key... where=(LEFT | RIGHT) [COUNT count:integer]",
         complexity="O(N+M) in the numbers of keys and of elements answered",
@@ -173,6 +176,7 @@ COMMANDS = (
     ),
     _list(
         "blmpop", -5, "write blocking",
+        internal_flags="stoppable",
         keys=(KeySpec("RW access delete", begin=2, counted=True),), since="7.0.0",
         arguments=(
             "timeout:double numkeys:integer key:key... where=(LEFT | RIGHT) [COUNT count:integer]"

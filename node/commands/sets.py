@@ -53,6 +53,7 @@ COMMANDS = (
     ),
     _set(
         "spop", -2, "write fast",
+        internal_flags="stoppable",
         keys=(KeySpec("RW access delete"),), since="1.0.0", arguments="key:key [count:integer]",
         complexity="O(N) in the number of members that are removed", tips="nondeterministic_output",
         event=KeyEvent("s", "spop"), retry=False,

@@ -177,6 +177,7 @@ COMMANDS = (
     ),
     _sorted_set(
         "zpopmin", -2, "write fast",
+        internal_flags="stoppable",
         keys=_POP, since="5.0.0", arguments="key:key [count:integer]",
         complexity="O(log N) for each member",
         event=KeyEvent("z", "zpopmin"), retry=False,
@@ -184,6 +185,7 @@ COMMANDS = (
     ),
     _sorted_set(
         "zpopmax", -2, "write fast",
+        internal_flags="stoppable",
         keys=_POP, since="5.0.0", arguments="key:key [count:integer]",
         complexity="O(log N) for each member",
         event=KeyEvent("z", "zpopmax"), retry=False,
@@ -191,6 +193,7 @@ COMMANDS = (
     ),
     _sorted_set(
         "zmpop", -4, "write",
+        internal_flags="stoppable",
         keys=(KeySpec("RW access delete", counted=True),), since="7.0.0",
         arguments="numkeys:integer key:key... where=(MIN | MAX) [COUNT count:integer]",
         complexity="O(K) keys, and O(log N) for each member",
@@ -216,6 +219,7 @@ COMMANDS = (
     ),
     _sorted_set(
         "bzmpop", -5, "write blocking",
+        internal_flags="stoppable",
         keys=(KeySpec("RW access delete", begin=2, counted=True),), since="7.0.0",
         arguments="timeout:double numkeys:integer key:key... where=(MIN | MAX) [COUNT count:integer]",
         complexity="O(K) keys, and O(log N) for each member",

@@ -127,7 +127,7 @@ class Limits:
     Attributes:
         data: the ceiling for keys and indexes.
         heap_room: how much the heap may grow before writes are refused, even if keys could be evicted.
-        request: one reply, or the messages of one turn.
+        request: the messages of one turn, and a reply that need not ask (`Budget.may_reply`).
         window: the backlog, and one snapshot's old values. A power of two, so that it seldom changes.
         scripts: all of Lua.
         queries: all running queries.
@@ -314,7 +314,7 @@ class Budget:
         return Limits(
             data=data,
             heap_room=heap_room,
-            request=max(share // 2, room),
+            request=max(share // 2, min(room, free // 2 + share)),
             window=1 << window.bit_length() - 1,
             scripts=self.script_bytes(usage),
             queries=self.query_bytes(usage),
@@ -400,6 +400,22 @@ class Budget:
             held_bytes, coming_bytes: the buffer's size, and how much more it will need.
         """
         return held_bytes <= self.share_bytes // 4 or total_bytes + coming_bytes <= self._brink_bytes
+
+    def may_reply(self, usage: Usage, total_bytes: int, *, is_owed: bool) -> bool:
+        """Whether a reply above `Limits.request` may bring the total to this size.
+
+        A read gets only what is free, so it costs other clients no key and no write.
+
+        Args:
+            usage: at the last check.
+            is_owed: its command has written, or cannot be stopped.
+        """
+        return total_bytes <= (self._mark_bytes if is_owed else usage.total + self.free_bytes(usage))
+
+    def may_take(self, total_bytes: int, held_bytes: int, coming_bytes: int) -> bool:
+        """Whether one client's request or reply may pass. At the brink it would cost others too."""
+        is_small = held_bytes + coming_bytes <= self.share_bytes // 2
+        return is_small or total_bytes + coming_bytes <= self.limit_bytes - self.share_bytes // 2
 
     def may_store(self, total_bytes: int, size_bytes: int) -> bool:
         """Whether a transaction may write this much. A local replica holds it as it arrives, and as keys."""

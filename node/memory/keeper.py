@@ -56,6 +56,14 @@ _PARAMETERS: Final = (
 log = logging.getLogger("grapevine.memory")
 
 
+def _near(budget: Budget) -> str:
+    return f"the process is near memory-limit ({budget.limit_bytes} bytes)"
+
+
+def _is_urgent(budget: Budget, usage: Usage) -> bool:
+    return usage.total >= budget.limit_bytes - budget.share_bytes // 2
+
+
 class MemoryKeeper:
     """Enforces the memory budget of one process.
 
@@ -150,8 +158,12 @@ class MemoryKeeper:
         while chosen := budget.next_step(usage, taken, loading=loading):
             step, wanted_bytes = chosen
             taken.add(step)
-            self._engine.event_counts[f"memory_limit_{step.value}"] += 1
-            has_returned_pages |= self._take(step, wanted_bytes, budget, usage) and step is Step.RETURN_PAGES
+            if step in (Step.CLOSE_CLIENTS, Step.CLOSE_PROTECTED_CLIENTS):
+                self._close_clients(step, wanted_bytes, budget, usage)
+            else:
+                self._engine.event_counts[f"memory_limit_{step.value}"] += 1
+                is_done = self._take(step, wanted_bytes, budget, usage)
+                has_returned_pages |= is_done and step is Step.RETURN_PAGES
             usage = self._gauge.measure_with_copies(budget)
             # Most purges outlast a check, and end in the background.
             if has_returned_pages and compactor.purge_count != self._purge_count:
@@ -334,11 +346,25 @@ class MemoryKeeper:
         else:
             log.info("%s", limit)
 
+    def _close_clients(self, step: Step, wanted_bytes: int, budget: Budget, usage: Usage) -> None:
+        """The step counts only if it closes one. A large reply may just be passing."""
+        counts = self._engine.event_counts
+        evicted_count = counts.get("evicted_clients", 0)
+        self._pump.evict_clients(
+            wanted_bytes,
+            _near(budget),
+            protected=step is Step.CLOSE_PROTECTED_CLIENTS,
+            spares_readers=not _is_urgent(budget, usage),
+        )
+
+        if counts.get("evicted_clients", 0) > evicted_count:
+            counts[f"memory_limit_{step.value}"] += 1
+        self._relief.trim_malloc(_is_urgent(budget, usage))
+
     def _take(self, step: Step, wanted_bytes: int, budget: Budget, usage: Usage) -> bool:
         """Takes one step. Returns False if it ran out of time."""
-        reason = f"the process is near memory-limit ({budget.limit_bytes} bytes)"
+        reason, hurry = _near(budget), _is_urgent(budget, usage)
         keyspace, replication = self._engine.keyspace, self._replication
-        hurry = usage.total >= budget.limit_bytes - budget.share_bytes // 2
         until_s = time.monotonic() + WORK_S * (10 if hurry else 1)
         if step is Step.RETURN_PAGES:
             while keyspace.free_some(SLICE_ELEMENTS) | self._engine.effects.release_some():
@@ -352,9 +378,7 @@ class MemoryKeeper:
                 if time.monotonic() >= until_s:
                     return False
             return True
-        if step in (Step.CLOSE_CLIENTS, Step.CLOSE_PROTECTED_CLIENTS):
-            self._pump.evict_clients(wanted_bytes, reason, protected=step is Step.CLOSE_PROTECTED_CLIENTS)
-        elif step is Step.ABANDON_SNAPSHOTS:
+        if step is Step.ABANDON_SNAPSHOTS:
             self._relief.abandon_snapshots(reason, usage)
         elif step is Step.DROP_REPLICAS and replication is not None:
             self._relief.warn("replicas", f"{reason}: replicas that lag too far will need a full sync")

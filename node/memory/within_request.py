@@ -99,6 +99,20 @@ class Reviewer:
         self._relief.warn("buffers", f"memory-limit leaves no room: giving up a buffer of {held_bytes} bytes")
         return False
 
+    def may_reply(self, coming_bytes: int, *, is_owed: bool) -> bool:
+        """See Budget.may_reply."""
+        if (budget := self._gauge.budget) is None:
+            return True
+        usage = self._gauge.last_usage
+        return self._fits(lambda total: budget.may_reply(usage, total + coming_bytes, is_owed=is_owed))
+
+    def may_take(self, held_bytes: int, coming_bytes: int, at_node_bytes: int) -> bool:
+        """See Budget.may_take. What a node needs counts only if it shares our limit."""
+        if (budget := self._gauge.budget) is None:
+            return True
+        coming_bytes += at_node_bytes if self._has_nodes else 0
+        return self._fits(lambda total: budget.may_take(total, held_bytes, coming_bytes))
+
     def may_store(self, size_bytes: int) -> bool:
         """See Budget.may_store."""
         if (budget := self._gauge.budget) is None:
@@ -110,10 +124,13 @@ class Reviewer:
         """See Budget.may_forward."""
         if (budget := self._gauge.budget) is None:
             return True
-        has_nodes = self._gauge.auto_limit is not None and self._gauge.siblings is not None
         return self._fits(
-            lambda total: budget.may_forward(total, held_bytes, encoded_bytes, has_nodes=has_nodes)
+            lambda total: budget.may_forward(total, held_bytes, encoded_bytes, has_nodes=self._has_nodes)
         )
+
+    @property
+    def _has_nodes(self) -> bool:
+        return self._gauge.auto_limit is not None and self._gauge.siblings is not None
 
     def _fits(self, is_low_enough: Callable[[int], bool]) -> bool:
         """Judges the total. It reads no account, because the caller may be in the middle of a command."""

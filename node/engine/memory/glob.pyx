@@ -150,6 +150,15 @@ cdef bint glob_matches_long(Span pattern, Span text) except -1:
     return matched
 
 
+def matching(bytes pattern not None, list texts not None, *, bint ignore_case=False):
+    """The texts that match the pattern, in their order. A command may halt in here."""
+    cdef Span wanted = span_of(<const char *> pattern, len(pattern))
+    cdef bytes text
+    cdef list found = [text for text in texts if _matches(wanted, span_of(<const char *> text, len(text)), ignore_case, NULL)]
+    checkpoint(len(texts))
+    return found
+
+
 def matches(bytes pattern not None, bytes text not None, *, bint ignore_case=False):
     """Whether all of `text` matches the pattern. A command may halt in here."""
     cdef bint matched = _matches(

@@ -43,6 +43,16 @@ def may_hold(int64_t held_bytes, int64_t coming_bytes):
     return keeper is None or keeper.may_hold(held_bytes, coming_bytes)
 
 
+def may_reply(int64_t coming_bytes, bint is_owed):
+    """Whether a large reply may grow by this much. `is_owed`: its command cannot be refused any more."""
+    return keeper is None or keeper.may_reply(coming_bytes, is_owed=is_owed)
+
+
+def may_take(int64_t held_bytes, int64_t coming_bytes, int64_t at_node_bytes=0):
+    """Whether a request or a node's reply may take `coming_bytes` more here, and `at_node_bytes` where it is forwarded to."""
+    return keeper is None or keeper.may_take(held_bytes, coming_bytes, at_node_bytes)
+
+
 def may_store(int64_t size_bytes):
     """Whether a transaction may begin that writes this much."""
     return keeper is None or keeper.may_store(size_bytes)

@@ -16,7 +16,8 @@ from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 
-from node.engine.memory.buf cimport buf_append, buf_append_span, buf_drop_front, buf_reserve
+from node.engine.memory.buf cimport buf_append, buf_append_span, buf_drop_front, buf_free, buf_reserve
+from node.engine.memory.pages cimport LARGE_BYTES, begin_spending, end_spending, move_to_bytes
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.memory.value cimport value_bytes, value_pin
 from node.engine.proxy.frames cimport FRAME_BROKEN, FRAME_MORE, frame_reset, frame_step, span_of_bytes
@@ -27,6 +28,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport socket_end
 from node.engine.sockets.pump cimport Pump
 
+from node.engine.requests.reply import REPLY_LOST
 from node.engine.requests.routers import AUDIT_NOTICE, CRASH_NOTICE, FLUSH_NOTICE, NO_LEASE_NOTICE, NOTICE, THROTTLE_NOTICE
 
 cdef enum:
@@ -38,6 +40,7 @@ UNKNOWN = b"UNKNOWN"  # the connection broke, and the node may have executed the
 SILENT = b"SILENT"  # like UNKNOWN, but we closed the connection after a timeout
 CRASH_NOTE = "crash"  # in Session.notes: the node has crashed in a request of this connection
 
+cdef bytes LOST = b"-" + REPLY_LOST
 cdef bytes RESUME = b"*3\r\n$5\r\nHELLO\r\n$6\r\nROUTER\r\n$6\r\nRESUME\r\n"
 
 
@@ -59,6 +62,16 @@ cdef int _pin(Backend backend, Value *value, Py_ssize_t at_bytes) except -1:
     return 0
 
 
+cdef int _on_lost_reply(Backend backend, Span *reply) except -1:
+    cdef PendingRequest *pending = &backend.pending[backend.first & (backend.room - 1)]
+    cdef bytes error = span_bytes(reply[0]).partition(b"\r\n")[0]
+    reply.len_bytes = len(error) + 2  # the end of a skipped reply may follow
+
+    if pending.who != NULL and not pending.calls:
+        (<object> <PyObject *> pending.who).on_lost_reply(pending.number, error)
+    return 0
+
+
 cdef int _report_loss(PendingRequest *pending, bytes why) except -1:
     if pending.who == NULL:
         return 0
@@ -70,6 +83,21 @@ cdef int _report_loss(PendingRequest *pending, bytes why) except -1:
         who(why)
         return 0
     return (<Requester> who).lost(pending.number, why)
+
+
+cdef inline Span _buffered(Backend backend) noexcept:
+    return span_of(backend.inbuf.data + backend.in_at, backend.inbuf.used_bytes - backend.in_at)
+
+
+# What is as far from its end as this unfinished value, but lacks the part of a string that has arrived.
+cdef bytes _without_content(Span unfinished):
+    cdef bytes start = span_bytes(span_of(unfinished.at, min(unfinished.len_bytes, <Py_ssize_t> 32)))
+    head, line_end, _ = start.partition(b"\r\n")
+    if not line_end:
+        return span_bytes(unfinished)
+
+    cdef Py_ssize_t missing_bytes = len(head) + 2 + int(head[1:]) + 2 - unfinished.len_bytes
+    return b"$%d\r\n" % (missing_bytes - 2) if missing_bytes >= 2 else b"$0\r\n\r"
 
 
 cdef class Requester(Session):
@@ -247,6 +275,35 @@ cdef class Backend(Session):
             self.pool.wake()
         return at
 
+    cdef int run_buffered(self, int command_budget) except -1:
+        if self.inbuf.used_bytes < LARGE_BYTES:
+            return Session.run_buffered(self, command_budget)
+
+        begin_spending(_buffered(self))
+        try:
+            return Session.run_buffered(self, command_budget)
+        finally:
+            end_spending()
+
+    @property
+    def skips_reply(self):
+        return self.frame.values > 0 and begins(_buffered(self), LOST, len(LOST))
+
+    def skip_reply(self, str reason not None):
+        """Frees what has arrived of an unfinished reply. When the rest has passed, its request gets an error. Call it after each read.
+
+        The error takes the place of the bytes that were scanned, so the search for the reply's end goes on as before.
+        """
+        cdef Span buffered = _buffered(self)
+        if self.fetched_bytes or frame_step(&self.frame, buffered) != FRAME_MORE:
+            return
+
+        cdef bytes error = LOST + reason.encode() + b"\r\n"
+        cdef bytes kept = error + _without_content(span_of(buffered.at + self.frame.at_bytes, buffered.len_bytes - self.frame.at_bytes))
+        buf_free(&self.inbuf)
+        self.in_at, self.frame.at_bytes = 0, len(error)
+        buf_append_span(&self.inbuf, span_of_bytes(kept))
+
     @property
     def received_bytes(self):
         """How much of its node's output it has, from its socket or fetched."""
@@ -260,7 +317,7 @@ cdef class Backend(Session):
         """
         cdef Py_ssize_t delivered_bytes = self.fetched_bytes
         cdef bytes buffered, undelivered
-        if self.closing or not offset_bytes <= self.received_bytes < offset_bytes + len(fetched):
+        if self.closing or self.skips_reply or not offset_bytes <= self.received_bytes < offset_bytes + len(fetched):
             return
 
         # The buffered input stays, and is skipped together with what the socket brings.
@@ -321,13 +378,16 @@ cdef class Backend(Session):
         Py_DECREF(who)
         if taken.calls:
             self.last_clients[0] = <int64_t> taken.number
-            who(span_bytes(reply))
+            who(move_to_bytes(reply))
             return 0
         self.last_clients[0] = (<Requester> who).id
         return (<Requester> who).answered(taken.number, reply)
 
     cdef int _on_error(self, Span *reply) except -1:
         """Lifts the fences after a refusal. Replaces the reply to an aborted EXEC with its cause, which came for an earlier command."""
+        if begins(reply[0], LOST, len(LOST)):
+            return _on_lost_reply(self, reply)
+
         cdef bint is_refused = is_refusal_reply(reply[0])
         if is_refused and self.fences and self.first > self.resumed_at:
             self.resume()

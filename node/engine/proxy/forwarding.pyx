@@ -19,9 +19,8 @@ While a client waits, at most RECEIVED_BYTES of its further requests are read.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.proxy.batches cimport try_batch, write_batch
 from node.engine.proxy.blocking_commands cimport can_block, try_blocking
@@ -56,6 +55,7 @@ from node.engine.proxy.pipeline cimport (
 )
 from node.engine.proxy.publishing cimport DEFER, WAIT, defer, note_write, send_deferred, way_to_publish
 from node.engine.proxy.request_keys cimport RequestKeys
+from node.engine.proxy.request_sizes cimport UNCHECKED_BYTES, refusal_of_size
 from node.engine.proxy.script_calls cimport send_script
 from node.engine.proxy.selection cimport send_on_carrier, try_select
 from node.engine.proxy.split_keys cimport keep_part, needs_all_keys, split, write_joined
@@ -75,7 +75,16 @@ from node.engine.requests.registry cimport (
     Command,
 )
 from node.engine.requests.replies cimport REPLIES_ON
-from node.engine.requests.resp cimport PARSE_BROKEN, PARSE_EMPTY, PARSE_MORE, Parser, parser_drop_arrived, parser_restart, parser_step
+from node.engine.requests.resp cimport (
+    PARSE_BROKEN,
+    PARSE_DONE,
+    PARSE_EMPTY,
+    PARSE_MORE,
+    Parser,
+    parser_drop_arrived,
+    parser_restart,
+    parser_step,
+)
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction, is_queued
 
@@ -83,6 +92,7 @@ import re
 
 from node.engine.proxy.pipeline import NOT_EXECUTED
 from node.engine.requests.queued import commands_in
+from node.engine.requests.reply import REPLY_LOST
 
 cdef enum:
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
@@ -90,6 +100,7 @@ cdef enum:
     # JUDGED_COUNT_MAX of router/proxy/repeats.py.
     PIPELINED_COUNT_MAX = 1000
     LOOKAHEAD_BYTES = 1024  # of waiting requests, searched for a subscription
+    ADMITTED = -2  # beside the outcomes of pipeline.pxd
 
 cdef object SUBSCRIPTION = re.compile(rb"\*\d+\r\n\$(?:9\r\n|10\r\n[psPS])(?i:subscribe)\r\n")
 cdef bytes NO_PREFIX = b"ERR CLIENT PREFIX does not work through a router: SELECT a whole database instead"
@@ -111,6 +122,37 @@ def is_plain(session):
 def uses_proxy(session):
     """Whether this is a client with node connections. A redirected one gets them when it needs them."""
     return isinstance(session, Client) and (<Client> session).pool.links is not None
+
+
+cdef int _take_no_request(Client client, int parsed, Span input, Py_ssize_t *taken_bytes) except -1:
+    """For input that is incomplete, empty or malformed."""
+    if parsed == PARSE_MORE:
+        return UNFINISHED
+
+    if parsed == PARSE_EMPTY:
+        taken_bytes[0] = client.parser.at_bytes
+        parser_restart(&client.parser)
+        return TAKEN
+
+    parser_restart(&client.parser)
+    if client.first != client.next:  # answer its earlier requests first
+        return client._wait_for_replies(0)
+    client.input_at = input.at
+    Session._process(client, input.at, input.len_bytes, taken_bytes, 1)  # finds the same fault, and writes the error
+    return UNFINISHED
+
+
+cdef int _refuse_if_too_large(Client client) except -1:
+    """Returns ADMITTED, TAKEN or WAITS."""
+    cdef Command command = find_command(client)
+    cdef bytes refusal = None if command is None else refusal_of_size(client, command)
+    if refusal is None:
+        return ADMITTED
+    if client.first != client.next:  # their memory may be what it lacks
+        return client._wait_for_replies(0)
+
+    client._reject(command, refusal)
+    return TAKEN
 
 
 cdef inline int _take(Client client, Span raw) except -1:
@@ -409,6 +451,19 @@ cdef inline void _use_up_lead(Client client) noexcept:
         client.lead = None
 
 
+# Returns False if the client must get the error after all, because a close would make it resend an earlier write.
+cdef bint _close_without_reply(Client client, bytes error) except -1:
+    cdef str reason = error[1 + len(REPLY_LOST):].decode("latin-1").strip()
+    if client.would_repeat_write:
+        return False
+
+    client.is_dismissed = True
+    client.close_after_reply(reason)
+    if client.pump is not None:
+        client.pump.note_dropped_reply(client, reason)
+    return True
+
+
 cdef class Client(Pipeline):
     cdef int _process(
         self, const uint8_t *data, Py_ssize_t len_bytes, Py_ssize_t *consumed_bytes, int command_budget
@@ -459,23 +514,14 @@ cdef class Client(Pipeline):
         cdef Parser *parser = &self.parser
         cdef Py_ssize_t size
         cdef int outcome = parser_step(parser, input, &unauthenticated_limits if must_log_in(self) else &self.engine.limits)
-        if outcome == PARSE_MORE:
-            return UNFINISHED
+        if outcome != PARSE_DONE:
+            return _take_no_request(self, outcome, input, taken_bytes)
         size = parser.at_bytes
-        if outcome == PARSE_EMPTY:
-            taken_bytes[0] = size
-            parser_restart(parser)
-            return TAKEN
-        if outcome == PARSE_BROKEN:
-            parser_restart(parser)
-            if self.first != self.next:  # answer its earlier requests first
-                return self._wait_for_replies(0)
-            self.input_at = input.at
-            Session._process(self, input.at, input.len_bytes, taken_bytes, 1)  # finds the same fault, and writes the error
-            return UNFINISHED
         self.argv = parser.argv + parser.argv_base
         self.argc = <int> parser.argc
-        outcome = _take(self, span_of(input.at, size))
+        outcome = _refuse_if_too_large(self) if size > UNCHECKED_BYTES or parser.arrived.used_bytes > 0 else ADMITTED
+        if outcome == ADMITTED:
+            outcome = _take(self, span_of(input.at, size))
         if outcome == WAITS:
             parser_restart(parser)
             return WAITS
@@ -526,6 +572,20 @@ cdef class Client(Pipeline):
     @property
     def has_request_under_way(self):
         return self.first != self.next or self.blocked
+
+    @property
+    def has_sent_write(self):
+        """Whether any of its requests so far may have changed data."""
+        if self.all_writes_end or self.has_written_alone or self.written[0] | self.written[1] | self.written[2] | self.written[3]:
+            return True
+        return self.command is not None and may_write(self.command)
+
+    def on_lost_reply(self, uint64_t number, bytes error not None):
+        """A request has run, and its reply found no room. After an error a write would count as not done, so the client is closed."""
+        if self.closing or (self.attempt is None and self.requests[number & (self.room - 1)].reads):
+            return
+        if self.attempt is None or may_write(self.command):
+            _close_without_reply(self, error)
 
     def pending_writes(self):
         """The keys of all its writes that have arrived, and are not answered yet."""
@@ -596,6 +656,9 @@ cdef class Client(Pipeline):
         if not self.blocked or self.closing:
             return
         cdef bint has_written = self.command is None or may_write(self.command)
+        if has_written and reply.startswith(b"-") and reply.startswith(REPLY_LOST, 1) and _close_without_reply(self, reply):
+            return
+
         self.has_written_alone |= has_written and self.reply_mode == REPLIES_ON
         if self.pool.hot is not None and has_written:
             self.pool.hot.wrote(-1)  # the write went over a separate connection
@@ -604,7 +667,7 @@ cdef class Client(Pipeline):
             self._count_error(reply)
         if self.pump is not None:
             self.pump._lend(self)
-        buf_append(&self.out, PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply))
+        Pipeline._write_reply(self, span_of(PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply)))
         self.mute(mark)
         self.blocked, self.on_resume = False, None
         self.stop_waiting()

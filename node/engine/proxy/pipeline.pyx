@@ -33,6 +33,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_drop_front, buf_free
+from node.engine.memory.pages cimport LARGE_BYTES, begin_spending, buf_move, end_spending, move_to_bytes
 from node.engine.memory.span cimport Span, span_bytes, span_of
 from node.engine.memory.value cimport value_pin, value_span, value_unpin
 from node.engine.proxy.backends cimport Requester, Backend, Pool
@@ -107,6 +108,31 @@ cdef void _drop_value(Pipeline client, Request *request) noexcept:
         client.kept_value_bytes -= <Py_ssize_t> request.value.len_bytes
         value_unpin(&client.engine.keyspace.store.values, request.value)
         request.value = NULL
+
+
+cdef inline int _write_early(Pipeline client, Span reply) except -1:
+    if reply.len_bytes < LARGE_BYTES:
+        return client._write_reply(reply)
+
+    begin_spending(reply)
+    try:
+        return client._write_reply(reply)
+    finally:
+        end_spending()
+
+
+# Answers the command that runs alone, with bytes that nobody else reads afterwards.
+cdef inline int _finish_with_own(Pipeline client, bytes reply) except -1:
+    if len(reply) < LARGE_BYTES:
+        client.finish(reply)
+        return 0
+
+    begin_spending(span_of(PyBytes_AS_STRING(reply), PyBytes_GET_SIZE(reply)))
+    try:
+        client.finish(reply)
+    finally:
+        end_spending()
+    return 0
 
 
 cdef bytes whole_request(Pipeline client, Request *request):
@@ -487,7 +513,7 @@ cdef class Pipeline(Requester):
             return 0
         if not attempt.has_failed and attempt.concludes(self):
             self.attempt = None
-            self.finish(attempt.replies[len(attempt.replies) - 1])
+            _finish_with_own(self, attempt.replies[len(attempt.replies) - 1])
             return 0
         self.pool.on_failed_attempt(self, self.command.name, attempt.words)
         return 0
@@ -646,7 +672,7 @@ cdef class Pipeline(Requester):
         if _is_disconnected(self):
             return 0
         if self.attempt is not None:
-            return self._attempt_answered(span_bytes(reply), reply.at[0] == 45)
+            return self._attempt_answered(span_bytes(reply) if reply.len_bytes < LARGE_BYTES else move_to_bytes(reply), reply.at[0] == 45)
         request = &self.requests[number & (self.room - 1)]
         self.in_flight -= 1
         window_answered(&self.window, number, self.engine.monotonic_ms)
@@ -721,7 +747,7 @@ cdef class Pipeline(Requester):
         request.reply_at = self.early.used_bytes
         request.reply_bytes = reply.len_bytes
         self.early_bytes += reply.len_bytes
-        buf_append_span(&self.early, reply)
+        buf_move(&self.early, reply)
         if self.pump is not None and self.pump._weighs:  # measure now, because no send will do it until the earlier replies arrive
             self.pump._weigh(self)
         return 0
@@ -777,7 +803,7 @@ cdef class Pipeline(Requester):
                 self._write_own_replies(head.ahead_bytes)
             if not head.muted:
                 if head.join == ROUTING_OWN:
-                    self._write_reply(span_of(self.early.data + head.reply_at, head.reply_bytes))
+                    _write_early(self, span_of(self.early.data + head.reply_at, head.reply_bytes))
                 else:
                     self._write_joined(head)
             for index in range(head.parts):
@@ -824,6 +850,8 @@ cdef class Pipeline(Requester):
         return self.input_bytes - self.waiting_bytes()
 
     cdef int _write_reply(self, Span reply) except -1:
+        if self.out.cap_bytes - self.out.used_bytes < reply.len_bytes:
+            return buf_move(&self.out, reply)
         return buf_append_span(&self.out, reply)
 
     cdef int _write_joined(self, Request *head) except -1:

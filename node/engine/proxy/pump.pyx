@@ -38,6 +38,7 @@ from node.engine.sockets.poller cimport EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLRDHUP
 from node.engine.sockets.pump cimport Pump
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 
+from node.engine.memory.resident import may_take
 from node.engine.proxy.departures import PRIMARY_FAILED
 from node.engine.requests.rate_limits import is_dead_flood
 from node.engine.requests.reply import CLOSED_BY_PEER, RESET_BY_PEER
@@ -46,6 +47,7 @@ cdef enum:
     DISMISSAL_MS = 1000  # how long a dismissed client's requests may take
     LAST_REPLIES_MS = 5000  # and how long it may then take to read its replies
     TURN_MS = 20  # longer than a turn takes
+    JUDGED_BYTES = 1 << 20  # an arriving reply of more must fit into memory-limit
 
 
 def has_closed(int fd):
@@ -354,8 +356,8 @@ cdef class ProxyPump(Pump):
             Pump._event(self, session, events)
         if self._held.clients and session in self._held.clients:
             self._held.read_on(<Client> session)
-        if 0 < self._budget_room_bytes < session.inbuf.used_bytes - session.in_at and isinstance(session, Backend):
-            self._give_up_reply(session)
+        if session.inbuf.used_bytes > JUDGED_BYTES and self._budget_room_bytes and isinstance(session, Backend):
+            self._limit_reply(session)
         return 0
 
     cdef int _on_client_close(self, Client client, uint32_t events) except -1:
@@ -440,13 +442,31 @@ cdef class ProxyPump(Pump):
             return (<Client> session).listens or (<Client> session).has_work()
         return isinstance(session, (Backend, Carried)) or Pump.may_idle(self, session)
 
-    def _give_up_reply(self, Backend backend):
-        """Closes a backend whose arriving reply is too large to copy. The client is closed first, or its request would be resent."""
-        cdef PendingRequest *pending = NULL if backend.first == backend.next else &backend.pending[backend.first & (backend.room - 1)]
-        reason = f"a node's reply exceeds what the router's memory-limit leaves ({self._budget_room_bytes} bytes)"
-        if pending != NULL and pending.who != NULL and not pending.calls and (<Session> <PyObject *> pending.who).fd >= 0:
-            self._evict(<Session> <PyObject *> pending.who, reason)
-        self.close(backend, reason)
+    def _limit_reply(self, Backend backend):
+        """Skips an arriving reply for which there is no room. The connection stays, because it has other clients' requests."""
+        cdef Py_ssize_t size_bytes = backend.inbuf.used_bytes - backend.in_at
+        if backend.fd < 0 or size_bytes == 0:
+            return
+
+        cdef bint is_message = backend.first == backend.next or backend.inbuf.data[backend.in_at] == c">"
+        cdef bint is_copied = is_message or backend.pending[backend.first & (backend.room - 1)].calls
+        cdef Py_ssize_t coming_bytes = JUDGED_BYTES + (size_bytes if is_copied else 0)
+        cdef bint has_room = size_bytes + coming_bytes <= self._budget_room_bytes or may_take(size_bytes, coming_bytes)
+        if has_room and not backend.skips_reply:
+            return
+
+        reason = "it exceeds what the router's memory-limit leaves: ask for less at once, or raise the limit"
+        if is_message:
+            self.close(backend, f"a node has sent a message, and {reason}")
+        else:
+            backend.skip_reply(reason)
+            self._weigh(backend)
+
+    def may_lack_reply_to_write(self, Session session not None, bint drops_output):
+        cdef Client client = session if isinstance(session, Client) else None
+        if client is None:
+            return Pump.may_lack_reply_to_write(self, session, drops_output)
+        return client.has_sent_write and Pump.may_lack_reply_to_write(self, client, drops_output or client.has_request_under_way)
 
     cdef bint _has_limits(self, Session session) except -1:
         # A Backend's input is the replies for many clients. Backends and relays have their own flow control.

@@ -279,6 +279,8 @@ class CommandError(Exception):
 # A router gives its connections to nodes this name. Many clients share one, so a node answers a request whose
 # reply exceeds the output limit with an error, and keeps the connection.
 ROUTER_NAME: Final = b"grapevine-router"
+# That error if the request may have written. A router does not pass it on, and closes that one client.
+REPLY_LOST: Final = b"ERR the command has run, but its reply is too large: "
 # The name of the connections on which the console polls. The slow log leaves out their questions.
 POLL_NAME: Final = b"grapevine-poll"
 # In Session.notes of a memcached guest: the id of the router's connection that carries its requests.

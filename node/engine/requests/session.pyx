@@ -53,11 +53,11 @@ from node.engine.requests.transaction cimport Transaction, Watch
 from node.engine.memory.value cimport MAPPED_BYTES_MIN, VALUE_BYTES_MIN, Value, value_bytes, value_new, value_resize
 
 from node.engine.requests.reply import NO_REPLY, NULL_ARRAY, CommandError
-from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED, ELEMENT_BYTES_PER_MS, size_refusal
+from node.engine.requests.request_limits import ARGUMENTS_THAT_ALWAYS_FIT, ELEMENT_BYTES_PER_MS, memory_refusal, size_refusal
 
 # Smaller requests are within the limits of any lease.
-cdef int UNCHECKED_ARGUMENTS = ARGUMENTS_ALWAYS_ACCEPTED
-cdef size_t UNCHECKED_BYTES = ELEMENT_BYTES_PER_MS  # a shorter request also has fewer than UNCHECKED_ARGUMENTS
+cdef int UNCHECKED_ARGUMENTS = ARGUMENTS_THAT_ALWAYS_FIT
+cdef size_t UNCHECKED_ELEMENT_BYTES = ELEMENT_BYTES_PER_MS
 # proto-max-bulk-len limits clients only. A primary or an earlier run may have had a higher one.
 cdef ParserLimits STREAM_LIMITS = ParserLimits(UINT32_MAX, INT32_MAX, 65536)
 
@@ -68,6 +68,7 @@ cdef extern from *:
 cdef Py_ssize_t KEPT_INPUT_BYTES = 0 if GRAPEVINE_PLAIN_MALLOC else 64 * 1024
 
 cdef enum:
+    UNCHECKED_BYTES = 64 * 1024  # a shorter request has few arguments and no large one
     PREFETCHED_BYTES = 128  # of each entry, by prefetch_step
     PREFETCHED_BYTES_MAX = 512  # the processor itself reads ahead in a longer copy
     BATCH_COMMANDS = 32  # this many commands are parsed, and their keys prefetched, before the first one runs
@@ -97,15 +98,18 @@ cdef Py_ssize_t _arrived_bytes(const Parser *parser) noexcept:
 
 
 cdef bytes _size_refusal(Session session, Command command):
-    cdef size_t largest_bytes = 0
+    cdef size_t largest_bytes = 0, total_bytes = 0
     cdef int index
     if command is None or session.apply_stream:
         return None
     for index in range(session.argc):
         largest_bytes = max(largest_bytes, <size_t> session.argv[index].len_bytes)
-    if largest_bytes <= UNCHECKED_BYTES and session.argc <= UNCHECKED_ARGUMENTS:
+        total_bytes += <size_t> session.argv[index].len_bytes
+    if largest_bytes <= UNCHECKED_ELEMENT_BYTES and session.argc <= UNCHECKED_ARGUMENTS:
         return None
-    return size_refusal(session.engine.context, command.spec, session.argc, largest_bytes)
+
+    refusal = size_refusal(session.engine.context, command.spec, session.argc, largest_bytes)
+    return refusal or memory_refusal(command.spec, session.argc, total_bytes)
 
 
 # Dispatches the request in argv, which took `len_bytes` of the input, and measures it if it is large.

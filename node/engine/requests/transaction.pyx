@@ -36,6 +36,13 @@ cdef enum:
     FROM_ONE = FLAG_WRITE | FLAG_DENYOOM | FLAG_MAY_REPLICATE  # EXEC has these flags if any queued command has them
     FROM_ALL = FLAG_STALE | FLAG_LOADING  # EXEC has these flags only if all queued commands have them
 
+cdef uint32_t last_flags = 0  # those that any command has of the transaction that runs, or has run last
+
+
+def transaction_may_write():
+    """Whether the transaction that runs, or has just ended, has a command that may change data."""
+    return last_flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) != 0
+
 
 cdef bint is_queued(Command command) except -1:
     return not command.flags & FLAG_NOT_QUEUED
@@ -87,6 +94,7 @@ cdef class Transaction:
 
     cdef int run(self, Call call) except -1:
         """Runs the queued commands atomically, with one array reply and one transaction of effects."""
+        global last_flags
         cdef Span *argv = call.argv
         cdef int argc = call.argc
         cdef Command command = call.command
@@ -94,6 +102,7 @@ cdef class Transaction:
         cdef Py_ssize_t mark
         _require_room(self)
 
+        last_flags = self.some_flags
         call.running_script_or_multi = True
         call.transaction_effects = EFFECTS_PENDING
         forget_written()

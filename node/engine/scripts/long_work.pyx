@@ -22,7 +22,7 @@ from node.engine.memory.stack_switch cimport before_stack_switch
 from node.engine.requests.call cimport NOTHING_RUNS, is_client
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.held cimport Hold
-from node.engine.requests.registry cimport FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_STOPPABLE, FLAG_WRITE, Command
+from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_MOVABLEKEYS, FLAG_READONLY, FLAG_STOPPABLE, FLAG_WRITE, Command
 from node.engine.requests.resp cimport resp_line
 from node.engine.requests.session cimport Session
 from node.engine.scripts.scripts cimport Scripts, scripts_of
@@ -31,14 +31,18 @@ from node.engine.sockets.pump cimport Pump
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 
 from node.engine.memory.checkpoints import Stopped, call_postponed
-from node.engine.memory.resident import grows_above_limit
-from node.engine.requests.reply import ROUTER_NAME
+from node.engine.memory.resident import grows_above_limit, may_reply
+from node.engine.requests.reply import REPLY_LOST, ROUTER_NAME
+from node.engine.requests.transaction import transaction_may_write
 
 cdef enum:
     FIRST_SLICE_US = 20000  # nearly all commands end within it
     SLICE_US = 5000
+    GRANT_BYTES = 1 << 20  # a reply beyond the budget's limit asks for this much more at a time
+    RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS
 
 cdef bytes CLIENT_LEFT = b"ERR the command was stopped: its connection is closed"
+cdef bytes TOO_LARGE = b"ERR the reply is too large: "
 cdef bytes OUTCOME_UNKNOWN = b"UNKNOWN applied here, and whether it stays is unknown: the primary's lease ended while the request ran"
 cdef bytes MAY_BE_STALE = b"TRYAGAIN not answered: the primary's lease ended while the request ran"
 
@@ -74,6 +78,9 @@ cdef class LongWork(Supervisor):
     cdef bint has_resumed  # it has had a second slice
     cdef bytes stop_error  # its reads end with this
     cdef str dropped  # why its reply is dropped
+    cdef bint keeps_client  # although its reply is dropped
+    cdef Py_ssize_t granted_bytes  # the size up to which memory is known to hold its reply
+    cdef Py_ssize_t refused_bytes  # the size at which it did not; 0: none
 
     def __cinit__(self, Pump pump not None, bint halts=True):
         self.pump = pump
@@ -241,9 +248,9 @@ cdef class LongWork(Supervisor):
         elif self.dropped is None and session.fd >= 0:
             if session.name == ROUTER_NAME:  # on a router's connection, the earlier replies belong to other clients
                 pending_bytes -= max(progress.reply_mark - session.out_sent, 0)
-            self.dropped = self.pump.reply_refusal(session, pending_bytes)
+            stop = stop or self._judge_reply(session, pending_bytes)
         if stop is None and inner is session and self.dropped is not None:
-            stop = self._too_large(session) or CLIENT_LEFT
+            stop = CLIENT_LEFT
         if stop is None:
             return 0
         progress.noted = True
@@ -252,6 +259,62 @@ cdef class LongWork(Supervisor):
         if _may_stop(inner):
             raise Stopped(stop)
         return inner is session and self.dropped is not None
+
+    cdef bytes _judge_reply(self, Session session, Py_ssize_t pending_bytes):
+        """Returns the error that stops the running command before it changes anything, or None. Otherwise it may drop the reply.
+
+        A client loses its connection only at a limit that Redis has too, or if the reply of a write finds no room at all.
+        """
+        cdef str reason = self.pump.reply_refusal(session, pending_bytes)
+        cdef bint keeps_client = session.name == ROUTER_NAME or (reason is None and session.protocol is None)
+        if reason is None:
+            reason = self._lack_of_room(session, pending_bytes - session.pinned_bytes)
+        if reason is None:
+            return None
+
+        # In a transaction that writes, an error takes the place of one read. One that only reads fails as a whole.
+        cdef bint fails_whole = self.scripts.running is not None or (session.running_script_or_multi and not transaction_may_write())
+        if keeps_client and not fails_whole and not self._owes_reply(session):
+            return TOO_LARGE + reason.encode()
+        self.dropped, self.keeps_client = reason, keeps_client
+        return None
+
+    cdef str _lack_of_room(self, Session session, Py_ssize_t size_bytes):
+        """Why memory-limit has no room for a reply of this size; None if it has. That of a write gets all that is free."""
+        if not 0 < self.pump._budget_room_bytes < size_bytes:
+            return None
+
+        cdef bint is_owed = self._owes_reply(session)
+        cdef Py_ssize_t coming_bytes = size_bytes - min(size_bytes, session.out.used_bytes - session.out_sent) + GRANT_BYTES
+        progress.noted = True
+        if 0 < self.refused_bytes <= size_bytes:
+            progress.work_left = -1  # a transaction's further reads must not slip through between two checks
+            if not is_owed:
+                return _no_room(size_bytes)
+        if size_bytes <= self.granted_bytes:
+            return None
+
+        if may_reply(coming_bytes, is_owed):
+            self.granted_bytes = size_bytes + GRANT_BYTES
+            return None
+        self.refused_bytes = size_bytes
+        return _no_room(size_bytes)
+
+    cdef bint _owes_reply(self, Session session) except -1:
+        """Whether it is too late to refuse the running command."""
+        if session.running_script_or_multi and not transaction_may_write():
+            return False
+        return self._has_written(session) or not _may_stop(session)
+
+    cdef bint _has_written(self, Session session) except -1:
+        """Whether the command that runs, or has just ended, may have changed data."""
+        if session.command is None:
+            return False
+        if session.command.flags & RUNS_SCRIPT == RUNS_SCRIPT:
+            return self.scripts.frame is not None and self.scripts.frame.wrote
+        if session.command.name == "exec":
+            return transaction_may_write()
+        return session.dirty != 0 or session.effect_written
 
     def may_write(self):
         cdef Session session = self.session
@@ -276,13 +339,12 @@ cdef class LongWork(Supervisor):
             return 0
         try:
             if self.dropped is not None:
-                session.flooded = self._too_large(session) is None and session.fd >= 0
-                session.evicted &= session.flooded
-                _replace_reply(session, self._too_large(session), self.dropped)
+                self._drop_reply(session)
             elif self.session is not None and self.halted_in_lease and self.engine.lease_until_ms <= _now_ms() and is_client(session):
                 self.pump._withheld[session] = _output_without_lease(session)
         finally:
             self.stop_error = self.dropped = None
+            self.granted_bytes = self.refused_bytes = 0
             if self.session is not None:
                 self._end_halt()
         return 0
@@ -299,11 +361,25 @@ cdef class LongWork(Supervisor):
         self.pump._is_overtime = self.pump._others_due = True
         return 0
 
-    # The error that takes the place of a dropped reply. None: the connection is closed instead.
-    cdef bytes _too_large(self, Session session):
-        if session.fd < 0 or session.name != ROUTER_NAME or session.subscriptions is not None or session.blocked:
-            return None
-        return b"ERR the reply is too large: %b" % self.dropped.encode()
+    cdef int _drop_reply(self, Session session) except -1:
+        """An error would tell the client of a write that it has not run. So that client is closed without one, as in Redis."""
+        cdef bint has_written = self._has_written(session)
+        cdef bint is_router = session.name == ROUTER_NAME
+        cdef bint may_stay = self.keeps_client and session.fd >= 0 and session.subscriptions is None and not session.blocked
+        if may_stay and (is_router or not has_written):
+            session.evicted = False
+            return _replace_reply(session, (REPLY_LOST if has_written else TOO_LARGE) + self.dropped.encode(), self.dropped)
+
+        if has_written and session.fd >= 0:
+            self.pump.note_dropped_reply(session, self.dropped)
+        else:
+            session.flooded = session.fd >= 0
+            session.evicted &= session.flooded
+        return _replace_reply(session, None, self.dropped)
+
+
+cdef str _no_room(Py_ssize_t size_bytes):
+    return f"{size_bytes} bytes of output exceed what memory-limit leaves: ask for less at once, or raise the limit"
 
 
 # What the client gets if no new lease comes: its earlier replies, and an error in the place of this request's. None: nothing.

@@ -7,6 +7,7 @@ Memory limits need a total in every turn. For them, the pump measures a session 
 """
 
 from node.engine.memory.buf cimport Buf
+from node.engine.memory.pages cimport LARGE_BYTES
 from node.engine.memory.span cimport Span
 from node.engine.requests.call cimport is_client, receives_stream
 from node.engine.requests.metering cimport is_own_traffic
@@ -33,6 +34,8 @@ cdef inline Py_ssize_t _resident_bytes(const Buf *buf) noexcept:
 
 cdef Py_ssize_t buffer_bytes(Session session) except -1:
     cdef Py_ssize_t total = _resident_bytes(&session.inbuf) + _resident_bytes(&session.out) + session.postponed_bytes
+    if session.out.used_bytes >= LARGE_BYTES:  # the pump has released what it has sent
+        total -= session.out_sent
     total += session.pins.used_bytes + session.holds.used_bytes + session.forwarding_bytes()
     if is_channel(session.fd):
         total += channel_held_bytes(session.fd)

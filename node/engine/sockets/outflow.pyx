@@ -9,6 +9,7 @@ drained.
 
 Two more limits apply to all clients together. maxmemory-clients is checked at the end of each turn, after replies have been sent.
 For memory-limit, the pump only reports growth, and node/memory/ decides. Both close the largest clients first.
+They spare a router's connections, which carry the requests of many clients.
 """
 
 import logging
@@ -19,6 +20,7 @@ from libc.stdint cimport uint64_t
 from libc.string cimport memset
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.pages cimport LARGE_BYTES, release_pages
 from node.engine.requests.call cimport is_client, receives_stream
 from node.engine.requests.metering cimport is_own_traffic
 from node.engine.requests.pubsub cimport has_own_subscriptions
@@ -30,6 +32,7 @@ from node.engine.sockets.channels cimport channel_send, is_channel, socket_send
 from node.engine.sockets.kept_replies cimport keep_sent, kept_memory_bytes
 from node.engine.sockets.leaving cimport outlasts_close
 from node.engine.sockets.poller cimport EPOLLIN, EPOLLOUT
+from node.engine.requests.registry cimport FLAG_MAY_REPLICATE, FLAG_WRITE
 from node.engine.requests.replies cimport GATHERED
 from node.engine.requests.session cimport OUTPUT_PAUSE_BYTES, Session, waits_briefly
 from node.engine.memory.span cimport Span, span_bytes
@@ -70,6 +73,7 @@ cdef enum:
     TRIMMED_BYTES_MIN = 256 * 1024
     KEPT_STEP_BYTES = 8 * 1024  # below the smallest backlog, or a ring that has grown could not shrink
     WARNING_EVERY_MS = 1000
+    READING_MS = 1000  # a client whose socket has taken nothing for this long does not read
 
 log = logging.getLogger("grapevine.engine")
 
@@ -123,7 +127,7 @@ cdef str why_broken(Session session):
 # Compacting copies the unsent bytes in one piece. So a large rest waits until it is a small part of the buffer.
 cdef inline bint _worth_compacting(Session session) noexcept:
     cdef Py_ssize_t rest_bytes = session.out.used_bytes - session.out_sent
-    if rest_bytes > 32 << 20:
+    if session.out.used_bytes >= LARGE_BYTES:  # its sent part takes no memory
         return session.out_sent > 32 * rest_bytes
     return session.out_sent > max(1 << 20, rest_bytes)
 
@@ -137,6 +141,31 @@ cdef int _note_place(Outflow outflow, Session session) except -1:
     # A throttle lets only a few writes pass at a time, so there the connections take turns instead.
     if not (outflow.throttled or waits_briefly(session)) and is_client(session):
         outflow._arrivals.note(session)
+    return 0
+
+
+cdef inline bint _is_router(Session session) except -1:
+    return len(session.name) > 0 and session.name == ROUTER_NAME
+
+
+# Whether its memory is a large reply that it is reading. Its commands pause meanwhile, so its buffer only shrinks.
+cdef bint _reads_large_reply(Session session) noexcept:
+    cdef bint is_reading = session.out_sent + session.pin_sent > 0 and session.engine.monotonic_ms - session.active_ms < READING_MS
+    cdef bint is_new = session.in_unsent and session.out_sent == 0
+    return (is_reading or is_new) and _unread_bytes(session) > OUTPUT_PAUSE_BYTES and session.pushed_bytes < OUTPUT_PAUSE_BYTES
+
+
+cdef int _log_closing(Outflow outflow, Session session, str reason) except -1:
+    if outflow.engine.monotonic_ms < outflow._next_warning_ms:
+        outflow._skipped_warnings += 1
+        return 0
+
+    log.warning(
+        "closing client id=%d addr=%s name=%s: %s%s", session.id, session.address, session.name.decode("latin-1"), reason,
+        f" ({outflow._skipped_warnings} more clients since the last such line)" if outflow._skipped_warnings else "",
+    )
+    outflow._next_warning_ms = outflow.engine.monotonic_ms + WARNING_EVERY_MS
+    outflow._skipped_warnings = 0
     return 0
 
 
@@ -236,6 +265,7 @@ cdef class Outflow(Connections):
         cdef Py_ssize_t limit = session.sendable_bytes()
         cdef Py_ssize_t left = limit - session.out_sent
         cdef Py_ssize_t budget = SHARE_BYTES
+        cdef Py_ssize_t sent_before_bytes = session.out_sent
         cdef int64_t hard_bytes = (
             self.output_hard_limit_bytes if session.subscriptions is None else self.pubsub_hard_limit_bytes
         )
@@ -289,6 +319,8 @@ cdef class Outflow(Connections):
             session.boundary_bytes = left
 
         if left > 0:
+            if session.out.used_bytes >= LARGE_BYTES:  # its reader may need the memory, in the same container
+                release_pages(session.out.data, sent_before_bytes, session.out_sent)
             if self._limit_output(session):
                 return 0
             self._want(session, EPOLLIN | EPOLLOUT)
@@ -394,7 +426,7 @@ cdef class Outflow(Connections):
             return False  # each reply was checked against the limit as it was built, and the router limits its own clients
 
         if session.evicted:
-            self._evict(session, session.close_reason or self._no_room("the messages for all subscribers"))
+            self._evict(session, session.close_reason or self._no_room("the messages for all subscribers", self.engine.client_room_bytes))
             return True
         self.engine.counters.output_limit_disconnections += 1
         has_own_reason = session.flooded and session.close_reason
@@ -402,7 +434,7 @@ cdef class Outflow(Connections):
         return True
 
     def reply_refusal(self, Session session not None, Py_ssize_t unread_bytes):
-        """Returns why a reply that is being built must not grow further, or None. It closes no connection.
+        """Returns which of Redis's limits a reply exceeds that is being built, or None. It closes no connection.
 
         Args:
             unread_bytes: the session's output so far, including pinned values.
@@ -413,16 +445,30 @@ cdef class Outflow(Connections):
         if 0 < hard_bytes < unread_bytes:
             return _unread(unread_bytes)
 
-        cdef bint exceeds_budget = 0 < self._budget_room_bytes < unread_bytes - session.pinned_bytes
-        cdef bint exceeds_all_clients = 0 < self.clients_limit_bytes < unread_bytes and not session.no_evict
-        if exceeds_budget or exceeds_all_clients:
-            session.evicted = True
-            return self._no_room(f"{unread_bytes} bytes of output")
+        if 0 < self.clients_limit_bytes < unread_bytes and not session.no_evict:
+            session.evicted = not _is_router(session)
+            return self._no_room(f"{unread_bytes} bytes of output", self.clients_limit_bytes)
         return None
 
-    def _no_room(self, str what):
-        name = "maxmemory-clients" if self.engine.client_room_bytes == self.clients_limit_bytes else "what memory-limit leaves"
-        return f"{what} exceed {name} ({self.engine.client_room_bytes} bytes): ask for less at once, or raise the limit"
+    def _no_room(self, str what, int64_t limit_bytes):
+        name = "maxmemory-clients" if limit_bytes == self.clients_limit_bytes else "what memory-limit leaves"
+        return f"{what} exceed {name} ({limit_bytes} bytes): ask for less at once, or raise the limit"
+
+    def note_dropped_reply(self, Session session not None, str reason not None):
+        """Counts and logs a client that its caller closes without an error, because the reply of its write is too large."""
+        if session.evicted:
+            self.engine.event_counts["evicted_clients"] += 1
+        else:
+            self.engine.counters.output_limit_disconnections += 1
+        _log_closing(self, session, f"its command has run, and the reply is dropped: {reason}")
+
+    def may_lack_reply_to_write(self, Session session not None, bint drops_output):
+        """Whether a client that is closed now could take an error for the reply to a write that has run."""
+        cdef bint has_written = session.command is not None and (
+            session.command.flags & (FLAG_WRITE | FLAG_MAY_REPLICATE) or session.command.name == "exec"
+        )
+        cdef bint only_listens = (session.subscriptions is not None or session.monitors) and not has_written
+        return drops_output and not only_listens
 
     cdef bint _has_limits(self, Session session) except -1:
         """Whether the client buffer limits apply to this session."""
@@ -431,21 +477,19 @@ cdef class Outflow(Connections):
     cdef int _close_over_limit(self, Session session, str reason) except -1:
         """Disconnects a client and logs why.
 
-        The client gets `boundary_bytes` of its output and then the reason as an error, unless that output is too large to keep."""
+        The client gets its output, or the `boundary_bytes` of it, unless that is too large to keep. The reason follows as an error,
+        if that cannot be taken for the reply to a write.
+        """
         cdef Span piece
         cdef bytes error = b"-ERR closing the connection: %b\r\n" % reason.encode()
         cdef list pieces = []
         cdef linger reset
+        cdef Py_ssize_t kept_bytes_max = EVICTED_OUTPUT_BYTES_MAX if session.evicted else LAST_OUTPUT_BYTES_MAX
+        cdef bint is_held = session.holds.used_bytes > session.hold_at or session in self._withheld or session.in_halt
 
-        if self.engine.monotonic_ms < self._next_warning_ms:
-            self._skipped_warnings += 1
-        else:
-            log.warning(
-                "closing client id=%d addr=%s name=%s: %s%s", session.id, session.address, session.name.decode("latin-1"), reason,
-                f" ({self._skipped_warnings} more clients since the last such line)" if self._skipped_warnings else "",
-            )
-            self._next_warning_ms = self.engine.monotonic_ms + WARNING_EVERY_MS
-            self._skipped_warnings = 0
+        _log_closing(self, session, reason)
+        if not is_held and _unread_bytes(session) <= kept_bytes_max:
+            session.boundary_bytes = _unread_bytes(session)
 
         if session.evicted and (session.boundary_bytes > EVICTED_OUTPUT_BYTES_MAX or not self._takes_errors(session)):
             # After a plain close the kernel would keep megabytes for a client that does not read, and a cgroup counts them.
@@ -462,7 +506,8 @@ cdef class Outflow(Connections):
             pieces.append(span_bytes(piece))
             session.advance(piece.len_bytes)
             session.boundary_bytes -= piece.len_bytes
-        pieces.append(error if session.protocol is None else session.protocol.refusal(error))
+        if not self.may_lack_reply_to_write(session, _unread_bytes(session) > 0):
+            pieces.append(error if session.protocol is None else session.protocol.refusal(error))
         self.close(session, reason, b"".join(pieces))
         return 0
 
@@ -525,16 +570,22 @@ cdef class Outflow(Connections):
             for session in self.sessions.values():
                 self._weigh(session)
 
-    def evict_clients(self, int64_t wanted_bytes, str reason not None, *, bint shared=False, bint protected=False):
+    def evict_clients(
+        self, int64_t wanted_bytes, str reason not None, *, bint shared=False, bint protected=False, bint spares_readers=False
+    ):
         """Closes the clients that hold most memory until `wanted_bytes` are free. Returns the bytes that they held.
+
+        What only passes through a connection that serves many counts as free, so that no smaller client is closed in its place.
 
         Args:
             reason: for the log and the client.
             shared: count unsent values that their keys still own, although closing the client does not free them.
-            protected: also close clients with CLIENT NO-EVICT.
+            protected: also close routers, and clients with CLIENT NO-EVICT.
+            spares_readers: a large reply that is being read counts as passing too.
         """
         cdef Session session
         cdef int64_t freed_bytes = 0
+        cdef int64_t passing_bytes = 0
         cdef Py_ssize_t held_bytes
         cdef list ranked = []
 
@@ -546,14 +597,20 @@ cdef class Outflow(Connections):
                 self._weigh(session)
                 freed_bytes -= session.counted_buffer_bytes
 
-            if session.fd >= 0 and self._is_client(session) and (protected or not session.no_evict):
+            if session.fd < 0:
+                continue
+            if not self._is_client(session) or (not protected and _is_router(session)):
+                passing_bytes += 0 if shared else session_bytes(session, False)  # maxmemory-clients has not counted it
+            elif spares_readers and _reads_large_reply(session):
+                passing_bytes += session_bytes(session, False)
+            elif protected or not session.no_evict:
                 held_bytes = session_bytes(session, shared)
                 if held_bytes > 0:
                     ranked.append((held_bytes, session))
 
         ranked.sort(key=itemgetter(0), reverse=True)
         for held_bytes, session in ranked:
-            if freed_bytes >= wanted_bytes:
+            if freed_bytes + passing_bytes >= wanted_bytes:
                 break
             freed_bytes += held_bytes
             if session.fd >= 0:  # the other end of a relayed connection may have closed it
@@ -569,7 +626,7 @@ cdef class Outflow(Connections):
 
     cdef int _weigh(self, Session session) except -1:
         if session.fd >= 0:
-            self.census.weigh(session, not session.no_evict and self._is_client(session))
+            self.census.weigh(session, not session.no_evict and self._is_client(session) and not _is_router(session))
         return 0
 
     cdef int64_t _memory_bytes(self) except -1:

@@ -267,6 +267,32 @@ def test_large_compressed_values_count_toward_the_limit_of_a_reply(tmp_path):
         assert client.integer(b"EXISTS", *keys) == len(keys)
 
 
+@pytest.mark.parametrize(
+    ("add", "pop"),
+    [("RPUSH", "RPOP"), ("SADD", "SPOP"), ("ZADD", "ZPOPMIN")],
+    ids=["list", "set", "sorted set"],
+)
+def test_a_pop_whose_reply_has_no_room_takes_nothing(tmp_path, add, pop):
+    with node(tmp_path, "memory-limit=128mb") as server, redis.Redis(port=server.port) as client:
+        count, identity = 0, client.client_id()
+        with suppress(redis.OutOfMemoryError):
+            while True:
+                client.execute_command(add, "k", *[1] * (add == "ZADD"), (b"%d" % count).ljust(7000))
+                count += 1
+
+        with pytest.raises(redis.ResponseError, match="the reply is too large"):
+            client.execute_command(pop, "k", count)
+        assert sum(bool(client.execute_command(pop, "k", 1)) for _ in range(count + 1)) == count
+        assert client.client_id() == identity
+
+
+def test_a_node_refuses_to_wait_for_more_keys_than_fit(tmp_path):
+    with node(tmp_path, "memory-limit=128mb") as server, redis.Redis(port=server.port) as client:
+        with pytest.raises(redis.OutOfMemoryError, match="its arguments do not fit"):
+            client.blpop(list(range(500_000)), 1)
+        assert status_bytes(server, "VmHWM") < 128 * MB
+
+
 def test_a_replica_without_room_for_two_copies_syncs_with_one(tmp_path):
     with (
         node(tmp_path / "first") as first,
@@ -348,7 +374,9 @@ def test_a_router_survives_a_reply_beyond_its_limit(servers):
         # Only the router is to lack room. The node may still hold the buffers of earlier tests.
         admin.config_set("memory-limit", "1gb")
         stack.callback(admin.config_set, "memory-limit", "256mb")
-        admin.setrange("huge", 120 * MB, "x")
+        admin.setrange("huge", 300 * MB, "x")
         link = holding(stack, target.busy_port, encode_command(b"GET", b"huge"))
-        assert b"memory-limit" in link.recv(1000)
+        assert b"the router's memory-limit" in link.recv(1000)
+        link.sendall(encode_command(b"EXISTS", b"huge"))
+        assert link.recv(1000) == b":1\r\n"
         assert admin.delete("huge") == 1

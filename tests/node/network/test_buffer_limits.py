@@ -83,6 +83,24 @@ def test_an_error_takes_the_place_of_a_reply_that_is_too_large(servers, transpor
         assert b"client-output-buffer-limit" in line
 
 
+@pytest.mark.parametrize("transport", ["plain", "proxy"])
+@pytest.mark.parametrize(
+    "asked", [b"GETDEL large\r\n", b"MULTI\r\nINCR n\r\nGET large\r\nEXEC\r\n"], ids=["GETDEL", "EXEC"]
+)
+def test_no_error_takes_the_place_of_the_reply_to_a_write(servers, transport, asked):
+    with connected(servers[transport], transport) as (_, link):
+        link.sendall(asked.replace(b" n", b" {large}n"))
+        assert b"-ERR" not in until_closed(link)
+
+
+def test_the_error_follows_the_replies_to_earlier_writes(servers):
+    with connected(servers["plain"], "plain") as (_, link):
+        link.sendall(b"SET k 1\r\nGET large\r\n")
+        first, last = split_replies(until_closed(link))
+        assert first == b"+OK\r\n"
+        assert b"client-output-buffer-limit" in last
+
+
 @pytest.mark.parametrize("transport", ["plain", "tls"])
 def test_a_slow_subscriber_gets_whole_messages_and_then_the_error(servers, transport):
     with connected(servers[transport], transport) as (admin, link):

@@ -655,3 +655,38 @@ def test_a_stuck_connection_takes_no_request_until_its_node_answers(nodes):
     nodes.tell_all()
     second.feed(b"")
     assert second.in_flight == 1
+
+
+LONG_REPLY = b"*3\r\n$12\r\nfirst\r\n\r\none\r\n*2\r\n:1\r\n$-1\r\n$4\r\nlast\r\n"
+
+
+@pytest.mark.parametrize("piece_bytes", [1, 2, 7])
+@pytest.mark.parametrize("command", ["GET", "GETDEL"])
+def test_a_skipped_reply_concerns_only_its_client(nodes: Nodes, command: str, piece_bytes: int) -> None:
+    key, backend = keys_of_all()[0], nodes.backends[0]
+    for cut in range(1, len(LONG_REPLY)):
+        asker, other = nodes.client(), nodes.client()
+        asker.feed(encode_command(command, key))
+        other.feed(encode_command("GET", key))
+
+        backend.feed(LONG_REPLY[:cut])
+        for at in range(cut, len(LONG_REPLY), piece_bytes):
+            backend.skip_reply("no room")
+            backend.feed(LONG_REPLY[at : at + piece_bytes])
+        backend.feed(b"$2\r\nok\r\n")
+
+        assert other.take_output() == b"$2\r\nok\r\n"
+        assert asker.closing == (command == "GETDEL")
+        if not asker.closing:
+            assert asker.take_output() == b"-ERR the command has run, but its reply is too large: no room\r\n"
+
+
+def test_large_replies_are_moved_unchanged_in_any_order(nodes: Nodes) -> None:
+    client, keys = nodes.client(), keys_of_all()[:2]
+    replies = [bulk(random.Random(number).randbytes(9 << 20)) for number in range(2)]
+    client.feed(b"".join(encode_command("GET", key) for key in keys))
+
+    for owner in (1, 0):
+        nodes.backends[owner].feed(replies[owner][:100])
+        nodes.backends[owner].feed(replies[owner][100:])
+    assert client.take_output() == b"".join(replies)

@@ -190,7 +190,7 @@ async def committed(node: PartsNode) -> None:
     node.pump.interrupt()
 
 
-async def test_the_pump_sends_what_was_released_and_counts_what_is_held() -> None:
+async def test_the_pump_sends_what_was_released_and_counts_what_is_held(caplog) -> None:
     async with running(1) as (node,), clients(node, node) as (writer, reader):
         node.engine.effects.activate()
         node.engine.gate.close(node.engine.effects.offset)
@@ -208,9 +208,9 @@ async def test_the_pump_sends_what_was_released_and_counts_what_is_held() -> Non
         await until(lambda: node.engine.keyspace.exists(0, b"big"))
         await reader.send(b"GET", b"big")
         await reader.send(b"GET", b"big")
-        assert "client-output-buffer-limit" in str(await reader.reply())
-        with pytest.raises(trio.BrokenResourceError):
+        with pytest.raises(trio.BrokenResourceError):  # an error could stand for the reply to a write
             await reader.reply()
+        assert "client-output-buffer-limit" in caplog.text
 
 
 async def test_a_held_pipeline_of_any_length_comes_through() -> None:

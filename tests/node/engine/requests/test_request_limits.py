@@ -25,7 +25,8 @@ def test_every_command_has_a_limit_on_a_member_and_none_elsewhere():
 
 
 @pytest.mark.parametrize(
-    ("name", "count"), [("mset", 4_096_000), ("info", 256_000), ("client", 256_000), ("watch", 256_000)]
+    ("name", "count"),
+    [("mset", 4_096_000), ("info", 256_000), ("client", 256_000), ("watch", 256_000), ("blpop", 256_000)],
 )
 def test_the_number_of_arguments(name, count):
     (spec,) = (each for each in ROWS if each.name == name)
@@ -46,3 +47,10 @@ def test_an_element_is_measured_also_if_it_lies_in_the_input():
     ours = Ours()
     ours.cluster, ours.config = object(), SimpleNamespace(integer=lambda _name: 1)
     assert b"an element above 256000 bytes" in ours.call(b"RPUSH", b"list", bytes(256_001))
+
+
+def test_config_get_tries_only_so_many_patterns_on_every_parameter():
+    ours, patterns = Ours(), [b"%d*" % number for number in range(4096)]
+    found = ours.call(b"CONFIG", b"GET", b"hz")
+    assert ours.call(b"CONFIG", b"GET", *patterns[1:], *[b"h?"] * 5000) == found
+    assert b"at most 4096 patterns" in ours.call(b"CONFIG", b"GET", *patterns, b"h?")
