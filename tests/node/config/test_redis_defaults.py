@@ -7,12 +7,12 @@ import pytest
 import redis
 
 from client.ports import free_ports
+from node.apply_config import watch_eviction
 from node.config.compaction_parameters import COMPACTION_PARAMETERS
 from node.config.config import Config
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.config.redis_defaults import DIFFERENCES, differing_defaults
 from tests.cluster.local import process
-from tests.support.engines import answers
 from tests.support.newer_differences import other_defaults
 from tests.support.oracle import Ours, RedisServer
 from tests.support.peers import program, version
@@ -81,18 +81,19 @@ def test_only_a_memcached_node_evicts_any_key_by_default(settings: list[str], po
     assert Config.load(None, settings).text("maxmemory-policy") == policy
 
 
-@pytest.mark.parametrize(
-    "limit", ["CONFIG SET maxmemory 2mb", "NAMESPACE SET app PREFIX app: MAXMEMORY 2mb"]
-)
-def test_a_lock_that_nobody_reads_outlives_most_of_a_full_cache(limit: str) -> None:
-    ours, pages = Ours(), count()
+@pytest.mark.parametrize("limit", ["CONFIG SET maxmemory 2mb", "NAMESPACE SET app PREFIX app: MAXMEMORY 2mb"])
+def test_a_lock_that_nobody_reads_outlives_most_of_a_full_cache(tmp_path: Path, limit: str) -> None:
+    ours, pages = Ours(f"dir={tmp_path}"), count()
+    watch_eviction(ours.config, ours.engine)
 
     def cache(page_count: int) -> None:
         page = b"SET app:%d %b EX 3600\r\nGET app:%d\r\nGET app:%d\r\n"
         ours.feed(b"".join(page % (each, b"v" * 500, each, each) for each in islice(pages, page_count)))
 
-    assert answers(ours, limit) == ["OK"]
+    assert ours.call(*limit.encode().split()) == b"+OK\r\n"
     cache(10_000)
+    assert ours.engine.keyspace.evicted > 5_000
+
     locks = [b"app:lock:%d" % number for number in range(100)]
     assert {ours.call(b"SET", lock, b"mine", b"NX", b"EX", b"3600") for lock in locks} == {b"+OK\r\n"}
 
