@@ -79,8 +79,9 @@ def add_credentials(parser: argparse.ArgumentParser) -> None:
         help="user name; the password comes from REDISCLI_AUTH, as for redis-cli",
     )  # fmt: skip
     parser.add_argument(
-        "-a", metavar="PASSWORD", dest="password", help="the password; other users of this machine can see it"
-    )
+        "-a", metavar="PASSWORD", dest="password",
+        help="the password; other users of this machine can see it while the command starts",
+    )  # fmt: skip
     parser.add_argument(
         "--password-file", type=password_file, metavar="FILE",
         help="read the password from this file instead",

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from node.monitoring.http import Page
     from node.recorders.audit_log import AuditLog
 
+SERVERS: Final = ("node", "router", "pod")
 LEAN_COMMANDS: Final = ("up", "node", "router", "restart", "down")  # they share a container with the data
 
 
@@ -29,8 +30,19 @@ def main(argv: Sequence[str] | None = None) -> int:
 
         import_leanly()
 
+    if words and words[0] in SERVERS:  # signal handlers come first, because the imports take a while
+        from node.lifecycle.signals import obey_while_starting, outlive_terminal
+
+        obey_while_starting()
+        outlive_terminal()
+
+    if argv is None and len(words) > 1:
+        from deploy.typed_secrets import hide_typed_secrets
+
+        hide_typed_secrets()
+
     match words:
-        case [("node" | "router" | "pod") as name, *rest]:
+        case [name, *rest] if name in SERVERS:
             return _process(name, rest)
         case ["up", *rest] if not _check_kernel("up", rest):
             return 1
@@ -85,11 +97,7 @@ def _manage(words: list[str]) -> int:
 
 
 def _process(name: str, words: list[str]) -> int:
-    """Runs a node, router or pod. Signal handlers come first, because the imports take a while."""
-    from node.lifecycle.signals import obey_while_starting, outlive_terminal
-
-    obey_while_starting()
-    outlive_terminal()
+    """Runs a node, router or pod."""
     if not _check_kernel(name, words):
         return 1
 

@@ -157,10 +157,10 @@ def open_files(key: ProcessKey, name: str) -> list[os.stat_result]:
     return found
 
 
-def overwrite_own_arguments(change: Callable[[bytes], bytes]) -> None:
+def overwrite_own_arguments(change: Callable[[list[bytes]], list[bytes]]) -> None:
     """Changes the command line that others see of this process. `change` must keep each word's length."""
     shown = _arguments(os.getpid())
-    changed = b"\0".join(map(change, shown.split(b"\0")))
+    changed = b"\0".join(change(shown.split(b"\0")))
     fields = _stat_fields(os.getpid())
     if changed != shown and fields and (address := int(fields[_ARG_START])):  # some sandboxes report 0
         (ctypes.c_char * len(shown)).from_address(address).raw = changed

@@ -47,7 +47,6 @@ from deploy.local.access.password import (
     password_file,
     read_password,
 )
-from deploy.local.access.secret_settings import hide_typed_secrets
 from deploy.local.access.tls_files import ca_file, tls_directory
 from deploy.local.access.user_edits import EditsAtStart, UserEdits
 from deploy.local.access.users import with_one_aclfile
@@ -113,7 +112,6 @@ def up(options: UpOptions, reporter: InteractiveReporter, *, detach: bool) -> in
     In the foreground, it returns when the cluster has stopped. Detached, it returns when the cluster is
     ready.
     """
-    hide_typed_secrets()
     for finding in _check_before_start(options, options.file_settings):
         reporter.warn(str(finding))  # no question, because a service must start from its file as Redis does
     if not reporter.accepts(_check_before_start(options, options.typed_settings)):

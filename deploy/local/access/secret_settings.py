@@ -1,15 +1,13 @@
-"""Keeps the values of secret parameters off command lines, which every user of the machine can read."""
+"""Keeps the values of secret parameters off the command lines of the processes that we start."""
 
 from __future__ import annotations
 
 import glob
-import os
-import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from deploy.local.processes import overwrite_own_arguments
+from deploy.typed_secrets import is_secret
 from node.config.config_file import replace_file
 from node.config.config_text import parameter_line, user_line
 from node.config.redis_conf import BY_ANY_NAME
@@ -30,12 +28,12 @@ def move_secrets_to_file(words: Sequence[str], directory: Path) -> list[str]:
     lines: list[str] = []
     for word in words:
         name, _, value = word.partition("=")
-        if kept[-1:] != ["--set"] or not _is_secret(name):
+        if kept[-1:] != ["--set"] or not is_secret(name):
             kept.append(word)
             continue
 
         kept.pop()
-        if name == "user":
+        if name.strip().lower() == "user":
             lines.append(user_line(value))
             continue
         parameter = BY_ANY_NAME[name.strip().lower()]
@@ -52,20 +50,3 @@ def move_secrets_to_file(words: Sequence[str], directory: Path) -> list[str]:
         directory.mkdir(parents=True, exist_ok=True)
         replace_file(file, data)
     return [*kept, "--include", glob.escape(str(file))]
-
-
-def hide_typed_secrets() -> None:
-    """Replaces the secret values on this process's own command line with asterisks. Forks inherit that."""
-
-    def hidden(word: bytes) -> bytes:
-        setting = re.fullmatch(rb"((?:--[a-z]+=)?([^=]+)=)(.*)", word, re.DOTALL)
-        if setting is None or not _is_secret(os.fsdecode(setting[2])):
-            return word
-        return setting[1].ljust(len(word), b"*")
-
-    overwrite_own_arguments(hidden)
-
-
-def _is_secret(name: str) -> bool:
-    parameter = BY_ANY_NAME.get(name.strip().lower())
-    return name == "user" or (parameter is not None and parameter.secret)

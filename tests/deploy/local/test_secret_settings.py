@@ -36,6 +36,12 @@ def test_a_secret_means_the_same_in_the_file(name: str, value: str, tmp_path: Pa
     assert not (directory / SECRETS_FILE).exists()
 
 
+def test_the_new_names_of_commands_move_too(tmp_path: Path) -> None:
+    moved = move_secrets_to_file(["--set", "rename-commands=flushall s3cret"], tmp_path)
+    assert "s3cret" not in " ".join(moved)
+    assert load_config(build_parser().parse_args(moved)).show("rename-commands") == "flushall s3cret"
+
+
 @pytest.mark.slow
 @pytest.mark.long
 def test_no_process_of_a_cluster_shows_the_password(tmp_path: Path) -> None:
