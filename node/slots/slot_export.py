@@ -67,6 +67,7 @@ POLL_INTERVAL_MS: Final = 1
 FILES_POLL_MS_MAX: Final = 250  # the pauses while the target saves grow to this
 READ_BYTES: Final = 1 << 20
 PIECE_BYTES: Final = 128 << 10  # the data in one command: about 1 ms of work for the target
+SLICE_BYTES: Final = 1 << 20
 NEAR_BYTES: Final = 64 << 10  # the target has caught up when fewer bytes than this remain
 ROUNDS_MAX: Final = 50  # after this many catch-up rounds we try to finish even if the target lags
 
@@ -255,6 +256,14 @@ class SlotExport:
             self._sent_state[kind] = frozenset(texts)
 
     async def _send(self, data: bytes) -> None:
+        """Sends a large value in slices, so that neither node needs further copies of it."""
+        for at in range(0, len(data) or 1, SLICE_BYTES):
+            if at:
+                self._check()
+                self._collect()
+            await self._send_slice(data[at : at + SLICE_BYTES])
+
+    async def _send_slice(self, data: bytes) -> None:
         answer = await self._send_request(b"DATA", data)
         if not answer.startswith(b"+"):
             raise MigrationAborted(f"the target refuses: {_text(answer)}")
@@ -288,11 +297,13 @@ class SlotExport:
                 continue
             more = self._snapshot.step(pieces.append)
             if sum(map(len, pieces)) >= PIECE_BYTES or not more:
-                data = b"".join(pieces)
-                pieces.clear()
+                if sum(map(len, pieces)) <= SLICE_BYTES:
+                    pieces[:] = [b"".join(pieces)]
                 self._collect()
-                if data:
-                    await self._send(data)
+                while pieces:
+                    if pieces[0]:
+                        await self._send(pieces[0])
+                    del pieces[0]
                 self._check()
             else:
                 await node.background_jobs.pause(0)

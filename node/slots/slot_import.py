@@ -165,7 +165,7 @@ class SlotImports:
         return OK
 
     def take(self, session: Session, name: str, data: bytes) -> Reply:
-        """Applies more of the slots' data. `data` consists of whole commands.
+        """Applies more of the slots' data. A long command may come in several parts.
 
         The reply waits while our replicas are too far behind; for empty `data`, until they have everything.
         """

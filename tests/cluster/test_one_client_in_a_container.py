@@ -11,7 +11,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from bench.harness.cgroups import kill_count
-from tests.cluster.local import kill_leftovers
+from tests.cluster.local import grapevine, kill_leftovers
 from tests.support.container import real_container
 from tests.support.drop_in_container import DropIn, has_caught_up, surviving
 from tests.support.waiting import wait_until
@@ -110,7 +110,7 @@ def test_a_reply_without_room_fails_only_its_command_and_changes_nothing(drop_in
         assert (client.llen("queue"), client.client_id()) == (count, identity)
 
 
-def test_a_reply_that_only_the_router_must_copy_is_skipped(drop_in):
+def test_a_reply_that_only_the_router_must_copy_is_refused(drop_in):
     with beside_others(drop_in):
         drop_in.client.set("large", ELEMENT * 2500)
         with pytest.raises(redis.ResponseError, match="too large"):
@@ -201,6 +201,27 @@ def test_what_was_saved_loads_again(drop_in, write):
             done = drop_in.up_in(group)
             assert done.returncode == 0, done.stderr
             assert is_whole()
+        finally:
+            kill_leftovers(drop_in.directory)
+        assert kill_count(group) == 0
+
+
+def test_a_large_value_moves_to_a_new_shard(drop_in):
+    port, first = drop_in.client.get_connection_kwargs()["port"], drop_in.node_ports[0]
+    drop_in.up = f"up --detach --shards 1 --replicas 0 --port {first} --router-port {port}"
+    drop_in.up += " --set router-mode=proxy"
+    with real_container(LIMIT_MB) as group:
+        try:
+            done = drop_in.up_in(group)
+            assert done.returncode == 0, done.stderr
+            for _ in range(50):
+                drop_in.client.append("a", ELEMENT * 250)
+
+            done = grapevine("scale", "--dir", str(drop_in.directory), "--shards", "2", "--yes")
+            assert done.returncode == 0, done.stderr
+            assert drop_in.client.get("a") == ELEMENT * 12_500
+            with redis.Redis(port=first) as source:
+                assert source.dbsize() == 0
         finally:
             kill_leftovers(drop_in.directory)
         assert kill_count(group) == 0

@@ -15,7 +15,7 @@ write. A replica that joins in the middle of the migration needs nothing that wa
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport strlen
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 
 from node.engine.commands.dump cimport PAYLOAD_STREAMS, end_payload, write_payload
 from node.engine.data.items cimport NOTE_BYTES_MAX, has_notes, write_note
@@ -24,7 +24,8 @@ from node.engine.data.tag_metadata cimport as_word
 from node.engine.data.rdb_stream cimport write_stream_node
 from node.engine.data.rdb_write cimport FIELDS_REDIS, large_kind
 from node.engine.data.snapshot cimport Snapshot, SnapshotSink
-from node.engine.memory.buf cimport Buf, buf_append, buf_free
+from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
+from node.engine.memory.pages cimport begin_spending, buf_move, end_spending, move_to_bytes
 from node.engine.memory.entry cimport (
     TYPE_HASH,
     TYPE_LIST,
@@ -112,7 +113,13 @@ cdef class _CommandSink(SnapshotSink):
         return 0
 
     cdef bytes take_out(self):
-        taken = PyBytes_FromStringAndSize(<const char *> self.out.data, self.out.used_bytes)
+        cdef Span written = span_of(self.out.data, self.out.used_bytes)
+        begin_spending(written)
+        try:
+            taken = move_to_bytes(written)
+        finally:
+            end_spending()
+
         if self.out.cap_bytes > KEPT_BUFFER_BYTES:
             buf_free(&self.out)
         else:
@@ -168,12 +175,24 @@ cdef class _CommandSink(SnapshotSink):
         write_payload(&self.payload, entry, FIELDS_REDIS)
         return self._restore(entry_key(entry), expire_ms)
 
+    cdef int _move_payload(self) except -1:
+        cdef Span payload = span_of(self.payload.data, self.payload.used_bytes)
+        resp_prefixed(&self.out, c"$", payload.len_bytes)
+        buf_reserve(&self.out, payload.len_bytes + 64)  # for the command's last words too, or the buffer would double
+
+        begin_spending(payload)
+        try:
+            buf_move(&self.out, payload)
+        finally:
+            end_spending()
+        return buf_append(&self.out, b"\r\n", 2)
+
     cdef int _restore(self, Span key, int64_t expire_ms) except -1:
         resp_prefixed(&self.out, 42, 5 if expire_ms == EXPIRY_NONE else 6)
         _word(&self.out, "RESTORE")
         resp_bulk(&self.out, key)
         _number(&self.out, 0 if expire_ms == EXPIRY_NONE else expire_ms or 1)  # 0 would mean no expiry
-        resp_bulk(&self.out, span_of(self.payload.data, self.payload.used_bytes))
+        self._move_payload()
         _word(&self.out, "REPLACE")
         if expire_ms != EXPIRY_NONE:
             _word(&self.out, "ABSTTL")
