@@ -412,10 +412,23 @@ class Budget:
         """
         return total_bytes <= (self._mark_bytes if is_owed else usage.total + self.free_bytes(usage))
 
-    def may_take(self, total_bytes: int, held_bytes: int, coming_bytes: int) -> bool:
-        """Whether one client's request or reply may pass. At the brink it would cost others too."""
-        is_small = held_bytes + coming_bytes <= self.share_bytes // 2
-        return is_small or total_bytes + coming_bytes <= self.limit_bytes - self.share_bytes // 2
+    def may_take(self, total_bytes: int, size_bytes: int, *, is_owed: bool, has_nodes: bool) -> bool:
+        """Whether one request, or a reply on its way through a router, may bring the total to this size.
+
+        Beyond a share it must leave the shares that nodes keep free, or they would refuse others' writes.
+
+        Args:
+            size_bytes: all that it takes.
+            is_owed: it is the reply to a write, or one for which a node has found room.
+            has_nodes: this is a router, and the limit is also that of the nodes.
+        """
+        if size_bytes <= self.share_bytes // 2:
+            return True
+        if size_bytes <= self.share_bytes or is_owed:
+            return total_bytes <= self.limit_bytes - self.share_bytes // 2
+
+        kept_bytes = 2 * self.share_bytes if has_nodes or not self._has_maxmemory else 0
+        return total_bytes <= self._mark_bytes - kept_bytes
 
     def may_store(self, total_bytes: int, size_bytes: int) -> bool:
         """Whether a transaction may write this much. A local replica holds it as it arrives, and as keys."""

@@ -354,7 +354,7 @@ class MemoryKeeper:
             wanted_bytes,
             _near(budget),
             protected=step is Step.CLOSE_PROTECTED_CLIENTS,
-            spares_readers=not _is_urgent(budget, usage),
+            spares_passing=not _is_urgent(budget, usage),
         )
 
         if counts.get("evicted_clients", 0) > evicted_count:

@@ -106,12 +106,23 @@ class Reviewer:
         usage = self._gauge.last_usage
         return self._fits(lambda total: budget.may_reply(usage, total + coming_bytes, is_owed=is_owed))
 
-    def may_take(self, held_bytes: int, coming_bytes: int, at_node_bytes: int) -> bool:
+    def may_take(self, held_bytes: int, coming_bytes: int, at_node_bytes: int, *, is_owed: bool) -> bool:
         """See Budget.may_take. What a node needs counts only if it shares our limit."""
         if (budget := self._gauge.budget) is None:
             return True
-        coming_bytes += at_node_bytes if self._has_nodes else 0
-        return self._fits(lambda total: budget.may_take(total, held_bytes, coming_bytes))
+
+        has_nodes = self._replication is None and self._has_nodes
+        coming_bytes += at_node_bytes if has_nodes else 0
+        size_bytes = held_bytes + coming_bytes
+        return self._fits(
+            lambda total: budget.may_take(
+                total + coming_bytes, size_bytes, is_owed=is_owed, has_nodes=has_nodes
+            )
+        )
+
+    def may_relay(self, size_bytes: int) -> bool:
+        """Whether a router that shares our limit has room to copy the values to which a reply refers."""
+        return not self._has_nodes or self.may_take(0, size_bytes, 0, is_owed=False)
 
     def may_store(self, size_bytes: int) -> bool:
         """See Budget.may_store."""

@@ -48,9 +48,14 @@ def may_reply(int64_t coming_bytes, bint is_owed):
     return keeper is None or keeper.may_reply(coming_bytes, is_owed=is_owed)
 
 
-def may_take(int64_t held_bytes, int64_t coming_bytes, int64_t at_node_bytes=0):
+def may_take(int64_t held_bytes, int64_t coming_bytes, int64_t at_node_bytes=0, *, bint is_owed=False):
     """Whether a request or a node's reply may take `coming_bytes` more here, and `at_node_bytes` where it is forwarded to."""
-    return keeper is None or keeper.may_take(held_bytes, coming_bytes, at_node_bytes)
+    return keeper is None or keeper.may_take(held_bytes, coming_bytes, at_node_bytes, is_owed=is_owed)
+
+
+def may_relay(int64_t size_bytes):
+    """Whether a reply to a router may refer to stored values of this size, which the router copies."""
+    return keeper is None or keeper.may_relay(size_bytes)
 
 
 def may_store(int64_t size_bytes):

@@ -582,9 +582,9 @@ cdef class Client(Pipeline):
 
     def on_lost_reply(self, uint64_t number, bytes error not None):
         """A request has run, and its reply found no room. After an error a write would count as not done, so the client is closed."""
-        if self.closing or (self.attempt is None and self.requests[number & (self.room - 1)].reads):
+        if self.closing:
             return
-        if self.attempt is None or may_write(self.command):
+        if may_write(self.command) if self.attempt is not None else not self.requests[number & (self.room - 1)].reads:
             _close_without_reply(self, error)
 
     def pending_writes(self):

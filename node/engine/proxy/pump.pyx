@@ -13,6 +13,7 @@ from libc.stdint cimport INT32_MAX, int64_t, uint32_t, uint64_t
 from posix.unistd cimport dup
 
 from node.engine.proxy.backends cimport PendingRequest, Backend
+from node.engine.proxy.checks cimport may_write
 from node.engine.proxy.client_census cimport ClientCensus
 from node.engine.proxy.departures cimport GIVES_UP_MS, Departures
 from node.engine.proxy.held_input cimport HeldInput
@@ -98,6 +99,12 @@ cdef set _clients_with_unsent(Backend backend):
         if pending.end_bytes > backend.output_bytes and pending.who != NULL and not pending.calls:
             clients.add(<object> <PyObject *> pending.who)
     return clients
+
+
+# Whether Python copies this reply to a read. A node has found room only for the reply itself.
+cdef bint _is_copied_read(Pump pump, PendingRequest *pending) except -1:
+    cdef Session client = pump.sessions.get(pending.number) if pending != NULL and pending.calls else None
+    return client is not None and client.command is not None and not may_write(client.command)
 
 
 cdef class ProxyPump(Pump):
@@ -449,10 +456,11 @@ cdef class ProxyPump(Pump):
             return
 
         cdef bint is_message = backend.first == backend.next or backend.inbuf.data[backend.in_at] == c">"
-        cdef bint is_copied = is_message or backend.pending[backend.first & (backend.room - 1)].calls
+        cdef PendingRequest *pending = NULL if is_message else &backend.pending[backend.first & (backend.room - 1)]
+        cdef bint is_copied = is_message or pending.calls
         cdef Py_ssize_t coming_bytes = JUDGED_BYTES + (size_bytes if is_copied else 0)
-        cdef bint has_room = size_bytes + coming_bytes <= self._budget_room_bytes or may_take(size_bytes, coming_bytes)
-        if has_room and not backend.skips_reply:
+        cdef bint is_small = size_bytes + coming_bytes <= self._budget_room_bytes
+        if not backend.skips_reply and (is_small or may_take(size_bytes, coming_bytes, is_owed=not _is_copied_read(self, pending))):
             return
 
         reason = "it exceeds what the router's memory-limit leaves: ask for less at once, or raise the limit"
@@ -461,6 +469,13 @@ cdef class ProxyPump(Pump):
         else:
             backend.skip_reply(reason)
             self._weigh(backend)
+
+    def _forwards_large_request(self, Session session):
+        """Closing such a client would free nothing before the node has answered, and leave its write's outcome unknown."""
+        cdef Client client = session if isinstance(session, Client) else None
+        if client is None or client.in_flight == 0:
+            return False
+        return client.kept_value_bytes > max(client.waiting_bytes() + client.out.used_bytes + client.early.used_bytes, JUDGED_BYTES)
 
     def may_lack_reply_to_write(self, Session session not None, bint drops_output):
         cdef Client client = session if isinstance(session, Client) else None

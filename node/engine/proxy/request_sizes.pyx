@@ -28,7 +28,8 @@ cdef enum:
 
 # The memory for one argument, besides its bytes.
 cdef enum:
-    FORWARDED_BYTES = 32  # its frame in each copy of the request, or its place in a node's list of arguments
+    FRAME_BYTES = 8  # in each copy of the request
+    PARSED_BYTES = 32  # in a node's lists of arguments
     SPLIT_BYTES = 320  # a request of its own, and that one's reply
     IN_PYTHON_BYTES = 320
     SUBSCRIPTION_BYTES = 1400
@@ -58,10 +59,11 @@ cdef bytes refusal_of_size(Pipeline client, Command command):
     if refusal is not None or client.transaction is not None:  # a transaction asks for its memory as it grows
         return refusal
 
-    cdef Py_ssize_t at_node_bytes = total_bytes + client.argc * <Py_ssize_t> FORWARDED_BYTES
+    cdef Py_ssize_t encoded_bytes = total_bytes + client.argc * <Py_ssize_t> FRAME_BYTES
+    cdef Py_ssize_t at_node_bytes = encoded_bytes + client.argc * <Py_ssize_t> PARSED_BYTES
     cdef Py_ssize_t own_bytes
     if is_forwarded:  # one large argument is sent from the block that received it
-        own_bytes = 2 * (at_node_bytes - _first_large_bytes(client))
+        own_bytes = 2 * (encoded_bytes - _first_large_bytes(client))
     elif not in_python:
         own_bytes = 2 * total_bytes + client.argc * <Py_ssize_t> SPLIT_BYTES
     elif command.name in SUBSCRIBING:

@@ -31,7 +31,7 @@ from node.engine.sockets.pump cimport Pump
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 
 from node.engine.memory.checkpoints import Stopped, call_postponed
-from node.engine.memory.resident import grows_above_limit, may_reply
+from node.engine.memory.resident import grows_above_limit, may_relay, may_reply
 from node.engine.requests.reply import REPLY_LOST, ROUTER_NAME
 from node.engine.requests.transaction import transaction_may_write
 
@@ -269,6 +269,8 @@ cdef class LongWork(Supervisor):
         cdef bint keeps_client = session.name == ROUTER_NAME or (reason is None and session.protocol is None)
         if reason is None:
             reason = self._lack_of_room(session, pending_bytes - session.pinned_bytes)
+        if reason is None and 0 < self.pump._budget_room_bytes < session.pinned_bytes and session.name == ROUTER_NAME:
+            reason = None if self._owes_reply(session) or may_relay(session.pinned_bytes) else _no_room(pending_bytes)
         if reason is None:
             return None
 

@@ -148,7 +148,7 @@ cdef inline bint _is_router(Session session) except -1:
     return len(session.name) > 0 and session.name == ROUTER_NAME
 
 
-# Whether its memory is a large reply that it is reading. Its commands pause meanwhile, so its buffer only shrinks.
+# Its commands pause meanwhile, so its buffer only shrinks.
 cdef bint _reads_large_reply(Session session) noexcept:
     cdef bint is_reading = session.out_sent + session.pin_sent > 0 and session.engine.monotonic_ms - session.active_ms < READING_MS
     cdef bint is_new = session.in_unsent and session.out_sent == 0
@@ -571,7 +571,7 @@ cdef class Outflow(Connections):
                 self._weigh(session)
 
     def evict_clients(
-        self, int64_t wanted_bytes, str reason not None, *, bint shared=False, bint protected=False, bint spares_readers=False
+        self, int64_t wanted_bytes, str reason not None, *, bint shared=False, bint protected=False, bint spares_passing=False
     ):
         """Closes the clients that hold most memory until `wanted_bytes` are free. Returns the bytes that they held.
 
@@ -581,7 +581,7 @@ cdef class Outflow(Connections):
             reason: for the log and the client.
             shared: count unsent values that their keys still own, although closing the client does not free them.
             protected: also close routers, and clients with CLIENT NO-EVICT.
-            spares_readers: a large reply that is being read counts as passing too.
+            spares_passing: so does a large reply that is being read, and a large request that a router has forwarded.
         """
         cdef Session session
         cdef int64_t freed_bytes = 0
@@ -601,7 +601,7 @@ cdef class Outflow(Connections):
                 continue
             if not self._is_client(session) or (not protected and _is_router(session)):
                 passing_bytes += 0 if shared else session_bytes(session, False)  # maxmemory-clients has not counted it
-            elif spares_readers and _reads_large_reply(session):
+            elif spares_passing and (_reads_large_reply(session) or self._forwards_large_request(session)):
                 passing_bytes += session_bytes(session, False)
             elif protected or not session.no_evict:
                 held_bytes = session_bytes(session, shared)
@@ -616,6 +616,9 @@ cdef class Outflow(Connections):
             if session.fd >= 0:  # the other end of a relayed connection may have closed it
                 self._evict(session, f"it holds {held_bytes} bytes, more than any other client, and {reason}")
         return freed_bytes
+
+    def _forwards_large_request(self, Session session):
+        return False
 
     cdef bint _is_client(self, Session session) except -1:
         """Whether closing this session frees memory without harming others."""

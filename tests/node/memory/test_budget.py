@@ -208,3 +208,19 @@ def test_a_process_that_refuses_connections_waits_for_more_than_a_little_room():
     budget, usage = Budget(LIMIT, has_maxmemory=True), Usage(keys=LIMIT - SHARE // 2 - MB)
     assert budget.connections_max(usage, 3000) == 3064
     assert budget.connections_max(usage, 3000, is_refusing=True) == 512
+
+
+def test_a_read_gets_the_free_memory_and_a_write_also_the_shares():
+    budget, usage = Budget(LIMIT, has_maxmemory=False), Usage(keys=300 * MB)
+    free_end, mark = LIMIT - 3 * SHARE, LIMIT - SHARE
+    totals = (free_end, free_end + 1, mark, mark + 1)
+    assert [budget.may_reply(usage, each, is_owed=False) for each in totals] == [True, False, False, False]
+    assert [budget.may_reply(usage, each, is_owed=True) for each in totals] == [True, True, True, False]
+
+
+def test_a_router_leaves_the_shares_of_its_nodes_unless_it_owes_the_reply():
+    budget, total = Budget(LIMIT, has_maxmemory=True), LIMIT - 2 * SHARE
+    assert not budget.may_take(total, 2 * SHARE, is_owed=False, has_nodes=True)
+    assert budget.may_take(total, 2 * SHARE, is_owed=True, has_nodes=True)
+    assert budget.may_take(total, 2 * SHARE, is_owed=False, has_nodes=False)
+    assert budget.may_take(total, SHARE, is_owed=False, has_nodes=True)
