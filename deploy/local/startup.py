@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -19,7 +18,7 @@ from deploy.local.plan import ClusterKind, ClusterPlan
 from deploy.local.ready_report import report_data, report_ready
 from deploy.local.record import cannot_write
 from deploy.local.witness import end_witness, run_witness
-from node.lifecycle.restore_mark import mark_restoring
+from node.lifecycle.restore_mark import end_restoring, mark_restoring
 
 if TYPE_CHECKING:
     from deploy.local.child import Child, Spawner
@@ -58,7 +57,6 @@ class Startup:
         self._origin = cluster.stage  # the stage in which the launcher began
         self._adopts = self._origin is Stage.ADOPTING
         self._holders = [each for each in companions if each.holds_clients]  # these act before any client may
-        self._restore_mark = ExitStack()  # after a failure it stays, until the launcher exits
         self._has_reported = False  # that the cluster is ready
         # Whether clients may have written since this start began.
         self.has_admitted_clients = self._origin is not Stage.CREATING and not self._holders
@@ -105,8 +103,7 @@ class Startup:
     async def _start(self) -> None:
         cluster = self._cluster
         await end_witness(cluster)
-        if self.is_restoring:
-            self._restore_mark.enter_context(mark_restoring(cluster.plan.directory))
+        self._withhold_data(self.is_restoring)
 
         if self._holders:  # the routers' clients would miss their keys, and their writes would fail a restore
             plan = self._plan_without_clients()
@@ -176,7 +173,15 @@ class Startup:
         if cluster.stage.is_ending:
             raise Failed("it was stopped")
         self.has_admitted_clients = True
-        self._restore_mark.close()
+        self._withhold_data(False)
+
+    def _withhold_data(self, is_withheld: bool) -> None:
+        """Decides whether the nodes answer LOADING, whatever an earlier start has left. Raises Failed."""
+        directory = self._cluster.plan.directory
+        try:
+            (mark_restoring if is_withheld else end_restoring)(directory)
+        except OSError as error:
+            raise Failed(str(cannot_write(directory, error))) from None
 
     def _keep_for_clients(self) -> None:
         """A replica that dies or gets no copy is no reason to take the data from its clients."""

@@ -92,7 +92,7 @@ from deploy.operations.disk_space import start_warnings
 from deploy.operations.rolling import overridden
 from deploy.operations.start_memory import check_processes, why_data_is_short, why_no_replica
 from node.config.config import Config, ConfigError, StartError
-from node.lifecycle.restore_mark import MARK_FILE
+from node.lifecycle.restore_mark import is_restoring
 from node.network.listeners import addresses_for_members, addresses_to_bind
 from node.slots.shape_planner import some
 from router.dump.kept_copies import prune
@@ -214,6 +214,8 @@ class _Start:
             self._check_first_start()
         elif self._known is None and self._options.drop_in:
             self._take_place_of_redis()
+        if self._running and is_restoring(self._directory):
+            raise self._interrupted("last")
         source = self._open_backup() if self._options.restore and self._known is None else None
         self._options = with_preset(self._options, self._known)
         record = self._wanted_record()
@@ -260,12 +262,15 @@ class _Start:
         plan = self._before
         assert plan is not None
         lacks_router = plan.kind is ClusterKind.DROP_IN and f"router-{plan.router_port}" not in self._running
-        lacks_backup = bool(self._options.restore) or (self._directory / MARK_FILE).exists()
+        lacks_backup = bool(self._options.restore) or is_restoring(self._directory)
         if (lacks_router or lacks_backup) and not was_opened(plan):
-            raise Failed(
-                f"the first start in {self._directory} was interrupted, and its nodes may lack their data:"
-                f" run grapevine down --dir {self._directory}, and repeat that start"
-            )
+            raise self._interrupted("first")
+
+    def _interrupted(self, which: str) -> Failed:
+        return Failed(
+            f"the {which} start in {self._directory} was interrupted, and its nodes may lack their data:"
+            f" run grapevine down --dir {self._directory}, and repeat that start"
+        )
 
     def _take_place_of_redis(self) -> None:
         """Completes the options with the port and the data that redis-server would take."""

@@ -1,56 +1,60 @@
-"""Keeps a node's data from clients while its launcher has a backup to load at a start.
+"""Keeps a node's data from clients until its launcher has loaded a backup at a start.
 
 BACKUP ANNOUNCE would come too late, because a node answers before the launcher can reach it. So the launcher
-locks a file before it starts the nodes. The lock ends with the launcher, so it cannot outlive a killed start.
+creates a file before it starts the nodes. The file outlasts a launcher that is killed: its nodes then have
+only a part of the data, and the next start discards what clients would write.
 """
 
 from __future__ import annotations
 
-import fcntl
+import logging
 import os
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node.lifecycle.stop_mark import is_locked
-
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
 
-MARK_FILE: Final = "restore.lock"
+log = logging.getLogger("grapevine.persistence")
+
+MARK_FILE: Final = "cluster.restoring"
 POLL_INTERVAL_S: Final = 0.01  # much less than the launcher's next steps take, before it reports the cluster
 
 
-@contextmanager
-def mark_restoring(directory: Path) -> Iterator[None]:
-    """The nodes that start in this cluster's directory answer LOADING until the block ends."""
-    with ExitStack() as stack:
-        with suppress(OSError):  # the nodes cannot write there either, and will say so
-            descriptor = os.open(directory / MARK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-            stack.callback(os.close, descriptor)
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
+def mark_restoring(directory: Path) -> None:
+    """The nodes that start in this cluster's directory answer LOADING until `end_restoring`.
+
+    Raises OSError.
+    """
+    (directory / MARK_FILE).touch(0o600)
+
+
+def end_restoring(directory: Path) -> None:
+    """Raises OSError."""
+    if is_restoring(directory):
+        (directory / MARK_FILE).unlink()
+
+
+def is_restoring(directory: Path) -> bool:
+    """A node's directory may lie in a shared one, where another user's file must not count."""
+    try:
+        return (directory / MARK_FILE).lstat().st_uid == os.geteuid()
+    except OSError:  # missing or unreadable, so no launcher's
+        return False
 
 
 async def withhold_while_marked(
     member_directory: Path, engine: Engine, *, task_status: trio.TaskStatus[None]
 ) -> None:
     """Start it before the node opens its ports."""
-    engine.withholds_data = _is_marked(member_directory)
+    directory = member_directory.absolute().parent  # noqa: ASYNC240 - it reads no disk
+    engine.withholds_data = is_restoring(directory)
+    if engine.withholds_data:
+        log.info("clients get LOADING until grapevine up has restored the cluster in %s", directory)
     task_status.started()
 
-    while _is_marked(member_directory):  # noqa: ASYNC110 - another process
+    while is_restoring(directory):  # noqa: ASYNC110 - another process
         await trio.sleep(POLL_INTERVAL_S)
     engine.withholds_data = False
-
-
-def _is_marked(member_directory: Path) -> bool:
-    """A node's directory may lie in a shared one, where another user's file must not count."""
-    try:
-        mark = member_directory.absolute().parent / MARK_FILE
-        return mark.lstat().st_uid == os.geteuid() and is_locked(mark)
-    except OSError:  # missing or unreadable, so no launcher's
-        return False

@@ -1,8 +1,6 @@
 """The nodes serve no data before a start has loaded its backup."""
 
 import signal
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
@@ -14,9 +12,10 @@ from client.ports import free_ports
 from deploy.local.first_start import OPENED_FILE
 from deploy.local.processes import send_signal
 from deploy.local.record import existing_record, write_record
+from node.lifecycle.restore_mark import end_restoring, mark_restoring
 from tests.cluster.access import open_socket
 from tests.cluster.asking import ask, last, plain, until
-from tests.cluster.local import HERE, grapevine, launched, process
+from tests.cluster.local import grapevine, launched, process
 from tests.cluster.owned_drop_in import DropIn
 from tests.support.dump_files import rdb
 from tests.support.oracle import Wire
@@ -27,13 +26,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 LOADING = "LOADING Redis is loading the dataset in memory"
 LINES = ("save 3600 1", "spread-databases 0")
-LAUNCHER = """
-import pathlib, sys
-from node.lifecycle.restore_mark import mark_restoring
-with mark_restoring(pathlib.Path(sys.argv[1])):
-    print(flush=True)
-    sys.stdin.read()
-"""
 
 
 @pytest.fixture
@@ -90,7 +82,7 @@ def test_no_node_serves_before_the_backup_is_loaded(server, tmp_path):
     assert replies - {"restored"} == {LOADING}
 
 
-def test_a_node_waits_in_each_of_its_runs_until_the_launcher_is_killed(tmp_path):
+def test_a_node_waits_in_each_of_its_runs_until_the_restore_has_ended(tmp_path):
     (port,) = free_ports(1)
     (tmp_path / "node").mkdir()
 
@@ -100,16 +92,41 @@ def test_a_node_waits_in_each_of_its_runs_until_the_launcher_is_killed(tmp_path)
             until(port, "PING", ["PONG"])
             yield
 
-    words = [sys.executable, "-c", LAUNCHER, str(tmp_path)]
-    with subprocess.Popen(words, cwd=HERE, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as launcher:
-        assert launcher.stdout.readline()
-        with node():
-            assert ask(port, "GET k|SET k v|DBSIZE|SCAN 0|EVAL return 0|FLUSHALL") == [LOADING] * 6
+    mark_restoring(tmp_path)
+    with node():
+        assert ask(port, "GET k|SET k v|DBSIZE|SCAN 0|EVAL return 0|FLUSHALL") == [LOADING] * 6
 
-        with node():
-            assert last(port, "SET k v") == LOADING
-            launcher.kill()
-            wait_until(lambda: last(port, "SET k v") == "OK")
+    with node():
+        assert last(port, "SET k v") == LOADING
+        end_restoring(tmp_path)
+        wait_until(lambda: last(port, "SET k v") == "OK")
+
+
+@pytest.mark.parametrize("is_new", [True, False], ids=["a new cluster", "a drop-in with data"])
+def test_the_nodes_of_a_killed_restore_answer_loading_until_it_is_repeated(server, tmp_path, is_new):
+    backup = tmp_path / "backup.rdb"
+    backup.write_bytes(rdb("monday"))
+    home, port = server.home, server.ports[0]
+    words = ["--dir", str(home), "--restore", str(backup), "--yes"]
+    if is_new:
+        words += ["--shards", "1", "--replicas", "0", "--port", str(port), "--no-router"]
+    else:
+        server.up(*LINES)
+        server.run("down")
+
+    with process("up", *words, log=tmp_path / "log") as launcher:
+        until(port, "GET k", [LOADING])
+        launcher.kill()
+        launcher.wait()
+    assert ask(port, "GET k|SET k v") == [LOADING] * 2
+
+    again = grapevine("up", "--detach", *words)
+    assert (again.returncode, "was interrupted" in again.stderr) == (1, True)
+    assert last(port, "SET k v") == LOADING
+
+    assert grapevine("down", "--dir", str(home)).returncode == 0
+    assert grapevine("up", "--detach", *words).returncode == 0
+    assert last(port, "DBSIZE") == 1
 
 
 def test_a_restore_whose_launcher_was_killed_does_not_pass_for_done(tmp_path):
@@ -125,6 +142,7 @@ def test_a_restore_whose_launcher_was_killed_does_not_pass_for_done(tmp_path):
         wait_until(lambda: not record.is_supervised())
         write_record(home, replace(record, formed=False))
         (home / OPENED_FILE).unlink()
+        mark_restoring(home)
 
         for more in ((), ("--restore", str(backup))):
             again = grapevine("up", "--detach", "--dir", str(home), *words, *more)
