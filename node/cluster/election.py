@@ -86,6 +86,9 @@ return within `return_wait_ms`, an in-sync replica campaigns with stored data: w
 `fsync` in the case just named, with `quorum` never. A copy in memory that may not campaign is announced as
 stored, too.
 
+A snapshot may be hours old, unless the primary wrote it as it stopped in order (`LocalCopy.may_be_old`). Its
+owner waits for the unreachable members as an empty primary does, as a candidate too.
+
 Rejected: letting all replicas campaign at once and the voters choose. The voters would have to persist the
 offsets, which change all the time.
 """
@@ -493,6 +496,8 @@ class Election:
             self._refused = False
             self._attempts = 0
             self._accusers = {}
+        if self.is_candidate:
+            self.why_not = ""
         self.copy.enter(shard.id)
         self.state = ElectionState.FOLLOWING
         self.shard = shard
@@ -593,24 +598,43 @@ class Election:
             self._close_record(self.why_not, event.now_ms)
             self.state = ElectionState.FOLLOWING
             return
+
+        assert self._record is not None
+        fresher = self._maybe_fresher()
+        if fresher and not self._has_waited_for_copies(self._record.noticed_ms, event.now_ms):
+            self.why_not = f"this replica's snapshot may be old, and {', '.join(fresher)} may have newer data"
+            self.wake_ms = event.now_ms + self.policy.turn_ms
+            return
         if self._verdict != "yes":
             return  # `pre_voted` sets the timer again
 
         self.state = ElectionState.STANDING
         self._followed = None  # reconnect afterwards, even to the same primary
         self._attempts += 1
-        if self._record is not None:
-            self._record.campaigned_ms = (
-                event.now_ms if self._record.campaigned_ms < 0 else self._record.campaigned_ms
-            )
-            self._record.attempts = self._attempts
-            self._record.offset = self.copy.offset
-            if self.heard_ms >= 0:
-                self._record.silent_ms = event.now_ms - self.heard_ms
+        if self._record.campaigned_ms < 0:
+            self._record.campaigned_ms = event.now_ms
+        self._record.attempts = self._attempts
+        self._record.offset = self.copy.offset
+        if self.heard_ms >= 0:
+            self._record.silent_ms = event.now_ms - self.heard_ms
 
         self._actions.append(StopStream())
-        change = promotion(self.member_id, self.shard, floor=self._floor)
+        fallback = self.copy.position if fresher else None
+        change = promotion(self.member_id, self.shard, floor=self._floor, fallback=fallback)
         self._actions.append(Propose(self.shard.id, change))
+
+    def _maybe_fresher(self) -> list[str]:
+        """If our data may be old: the primary, and the replicas that cannot tell us what they have."""
+        assert self._topology is not None
+        if not self.copy.may_be_old(self.shard):
+            return []
+
+        silent = [each for each in self._topology.replicas_of(self.shard.id) if not each.usable]
+        members = (self._topology.members.get(self.shard.primary), *silent)
+        return [each.id for each in members if each is not None and each.status != "left"]
+
+    def _has_waited_for_copies(self, since_ms: int, now_ms: int) -> bool:
+        return 0 < self.missing_copy_timeout_ms <= now_ms - since_ms
 
     def _retry(self, event: ElectionEvent) -> None:
         """Our proposal is not known to be decided. Resumes replication and backs off."""
@@ -807,7 +831,9 @@ class Election:
 
         # Find the members that are still worth waiting for.
         has_keys = bool(successor_id) or (self.copy.has_data and self.copy.has_keys())
-        usable = self.slotless or (has_keys and (set_has_data or not self.shard.quorum))
+        is_in_memory = bool(successor_id) and members[successor_id].offset >= 0
+        is_recent = is_in_memory or (self.copy.has_data and not self.copy.may_be_old(self.shard))
+        usable = self.slotless or (has_keys and is_recent and (set_has_data or not self.shard.quorum))
         awaited = self._awaited(unheard, event.now_ms, usable=usable)
         self.why_not = f"no current data, and {', '.join(awaited)} may have it" if late and awaited else ""
         if self.why_not and (reachable := [other for other in awaited if other in barred]):
@@ -863,7 +889,7 @@ class Election:
         """The members in `unheard` that the shard still waits for. `usable`: a suitable copy exists."""
         if self.copy.has_acknowledged(self.shard, self.member_id):
             return []
-        if usable or 0 < self.missing_copy_timeout_ms <= now_ms - self._returned_ms:
+        if usable or self._has_waited_for_copies(self._returned_ms, now_ms):
             return [other for other in unheard if self.shard.quorum and other in self.shard.in_sync]
         return unheard
 

@@ -621,8 +621,9 @@ FAILOVER_PARAMETERS = (
     ),
     Parameter(
         "missing-copy-timeout-ms", Integer(0), 60000, unit="ms", grapevine_only=True,
-        doc="A primary that restarted without data waits this long for unreachable nodes that may have a"
-        " copy. Then it serves empty, and their copies are lost (docs/operate/failover.md). 0: no limit.",
+        doc="A node that restarted without data, or with a snapshot that may be old, waits this long for"
+        " unreachable nodes that may have more. Then the shard goes on without their copies"
+        " (docs/operate/failover.md). 0: no limit.",
     ),
 )  # fmt: skip
 

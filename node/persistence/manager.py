@@ -30,6 +30,7 @@ from node.engine.requests.session import Session
 from node.engine.scripts.shard_scripts import script_facts
 from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
+from node.persistence.clean_shutdown import record_end
 from node.persistence.data_files import DataFiles
 from node.persistence.linked_saves import (
     LOOK_INTERVAL_MS,
@@ -617,6 +618,8 @@ class Persistence(DataFiles):
                 await self._write(self._begin(hurry=True))  # it may fail, because the log has the data
         if saved or self._ends_anyway or self._save_at_end is False:  # `give_up` may have been called
             await self.log.close()
+            if wanted and saved and self._is_whole:
+                await self._record_end()
             return True
         log.error(
             "cannot shut down: the data would be lost. Free disk space, or discard the data: SHUTDOWN NOSAVE"
@@ -624,6 +627,12 @@ class Persistence(DataFiles):
         self._refused_to_end = True
         self.stay()
         return False
+
+    async def _record_end(self) -> None:
+        """With this record, the next start need not wait for a replica that may have more."""
+        position, copy = self._saved_position, self._replication.copy
+        if position is not None and position.shard_id and copy.is_leading and copy.is_current:
+            await self._blocking(record_end, self._files, self.path.parent, position)
 
     async def _write_last(self) -> str:
         """Like `_write`. A launcher has its primaries save before it ends any node, and that file may do."""

@@ -11,7 +11,7 @@ import logging
 import os
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node import shard_state
@@ -19,6 +19,7 @@ from node.config.config import Config
 from node.engine.data.rdb import Decoder
 from node.engine.requests.engine import Engine
 from node.persistence.append_log import AppendLog
+from node.persistence.clean_shutdown import is_end
 from node.persistence.loading import Loader, LoadError, adopt_state, loading_file
 from node.persistence.log_loading import LogLoader
 from node.persistence.manifest import BadLogManifest, LogManifest
@@ -187,7 +188,10 @@ class StoredData:
             self._loading = None
             return False
         with self._saying_how_to_go_without(log=False):
-            self.found = await self._loader.peek(self.path)
+            self.found = found = await self._loader.peek(self.path)
+        if found is not None and found.shard_id:
+            is_final = await self._blocking(is_end, self._files, self.path.parent, found)
+            self.found = replace(found, is_final=is_final)
         return True
 
     async def load(self, *, keep_expired: bool, room_bytes: Callable[[], int | None]) -> None:

@@ -162,7 +162,10 @@ class DataSet:
         """Notes that our data is being loaded from disk. `found`: its position, once that is known."""
         self.happened(CopyEvent.LOAD)
         if found is not None:
-            self.copy.found(found.shard_id, found.epoch, found.offset, logged=found.logged)
+            may_be_old = not (found.logged or found.is_final)
+            self.copy.found(
+                found.shard_id, found.epoch, found.offset, logged=found.logged, may_be_old=may_be_old
+            )
 
     def trim_if_full(self) -> None:
         """Lets eviction begin if the snapshot that is being loaded is far above the limit."""

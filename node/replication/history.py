@@ -38,6 +38,7 @@ class StreamPosition:
         database: the selected database of the stream at that offset.
         shard_id, epoch: the shard and epoch of the data; '' and -1 on a stand-alone node.
         logged: the position is the end of an intact AOF.
+        is_final: the epoch's primary has stopped in order at this position.
     """
 
     id: str
@@ -46,6 +47,7 @@ class StreamPosition:
     shard_id: str = ""
     epoch: int = -1
     logged: bool = field(default=False, compare=False)
+    is_final: bool = field(default=False, compare=False)
 
     def facts(self) -> dict[bytes, bytes]:
         """The position as auxiliary fields of a snapshot. The `repl-` fields are Redis's."""

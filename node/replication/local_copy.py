@@ -60,14 +60,22 @@ class LocalCopy:
     has_keys: Callable[[], bool] = lambda: True
     on_change: Callable[[], None] = lambda: None
     _logged: bool = False  # the stored data comes from an intact AOF
+    _may_be_old: bool = False  # the stored data may lack any number of the epoch's writes
     _proof: tuple[str, int, int] | None = None  # the shard, epoch and offset that we are catching up with
 
     # -- events
 
-    def found(self, shard_id: str, epoch: int, offset: int, *, logged: bool = False) -> None:
-        """Our disk has data at this position. `logged`: in an intact AOF."""
+    def found(
+        self, shard_id: str, epoch: int, offset: int, *, logged: bool = False, may_be_old: bool = False
+    ) -> None:
+        """Our disk has data at this position.
+
+        Args:
+            logged: in an intact AOF.
+            may_be_old: in a snapshot after which the primary may have gone on.
+        """
         self.freshness, self.shard_id, self.epoch = Freshness.STORED, shard_id, epoch
-        self.offset, self._logged = offset, logged
+        self.offset, self._logged, self._may_be_old = offset, logged, may_be_old
 
     def follow(self, shard_id: str, epoch: int, proof_offset: int, offset: int) -> None:
         """That epoch's primary continues our data from `offset`. Its stream ends at `proof_offset`."""
@@ -120,6 +128,7 @@ class LocalCopy:
     def _become(self, freshness: Freshness, shard_id: str, epoch: int) -> None:
         before = self.label
         self.freshness, self.shard_id, self.epoch, self._proof = freshness, shard_id, epoch, None
+        self._may_be_old = False
         if self.label != before:
             self.on_change()
 
@@ -186,6 +195,10 @@ class LocalCopy:
         """
         is_unproven = self.freshness is Freshness.STORED and not self._logged and self.epoch > 0
         return self.shard_id, self.epoch - is_unproven
+
+    def may_be_old(self, shard: ShardView) -> bool:
+        """Whether this is stored data that may lack far more than the shard's last writes."""
+        return self.freshness is Freshness.STORED and (self._may_be_old or self.epoch < shard.epoch)
 
     def has_acknowledged(self, shard: ShardView, member_id: str) -> bool:
         """Whether this copy has every write that the shard has acknowledged with `quorum` or `fsync`."""

@@ -270,3 +270,13 @@ class FreshFile:
         if not self._placed:
             with contextlib.suppress(OSError):  # the next file of this name replaces it
                 self._files.remove(self.beside)
+
+
+def replace_small_file(files: Files, path: Path, content: bytes) -> None:
+    """Replaces the file atomically. Raises OSError."""
+    fresh = FreshFile(files, path)
+    try:
+        fresh.write([content])
+        fresh.finish()
+    finally:
+        fresh.discard()

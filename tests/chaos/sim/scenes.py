@@ -7,7 +7,9 @@ from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from chaos.sim.process import Process
 from chaos.sim.scenario import draw_from
+from client.resp import encode_command
 from node.cluster import manual_failover
+from node.engine.requests.session import Session
 from node.lifecycle.graceful_shutdown import Departure
 
 
@@ -19,6 +21,14 @@ def process_of(machine: Machine) -> Process:
 
 def role_of(machine: Machine):
     return process_of(machine).node.cluster
+
+
+def write(machine: Machine, key: bytes, value: bytes) -> None:
+    """A client's write, whose reply waits for the other copy."""
+    process = process_of(machine)
+    process.node.update_time()
+    assert b"-" not in Session(process.node.engine, address="client").feed(encode_command(b"SET", key, value))
+    process.settle()
 
 
 class BusyShard:

@@ -2,27 +2,17 @@
 
 import pytest
 
-from chaos.sim.cluster import Cluster, Machine
+from chaos.sim.cluster import Cluster
 from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
-from client.resp import encode_command
-from node.engine.requests.session import Session
 from node.replication.copy_states import CopyState
 from node.replication.link import LinkState
 from node.replication.sync_file import SyncFile
-from tests.chaos.sim.scenes import BusyShard, process_of
+from tests.chaos.sim.scenes import BusyShard, process_of, write
 from tests.support.seeds import seeds
 
 VALUE = b"v" * 200_000  # so that a full sync takes many packets
 SERVED_WITHIN_MS = 5_000
-
-
-def write(machine: Machine, key: bytes, value: bytes) -> None:
-    """A client's write, whose reply waits for the other copy."""
-    process = process_of(machine)
-    process.node.update_time()
-    assert b"-" not in Session(process.node.engine, address="client").feed(encode_command(b"SET", key, value))
-    process.settle()
 
 
 @pytest.mark.slow

@@ -44,12 +44,12 @@ def disk(offset, epoch=2):
     return EMPTY | {"stored_epoch": epoch, "stored_offset": offset}
 
 
-def restarted(member_id, stored=None, shard_id="s", *, loading=False, keyless=False, **fields):
+def restarted(member_id, stored=None, shard_id="s", *, loading=False, keyless=False, old=False, **fields):
     election = Election(member_id, random.Random(1), POLICY, **fields)
     election.copy.state = CopyState.LOADING if loading else CopyState.UNDECIDED
     election.copy.has_keys = lambda: not keyless
     if stored:
-        election.copy.found(shard_id, *stored, logged=True)
+        election.copy.found(shard_id, *stored, logged=not old, may_be_old=old)
     return election
 
 
@@ -65,6 +65,7 @@ def first_proposal(election, shard, *members):
 
 
 STORED = {"stored": (2, 50)}
+OLD = STORED | {"old": True, "missing_copy_timeout_ms": 5_000}
 MOVED, LEFT = memory(99) | {"shard_id": "other"}, {"status": "left"}
 
 
@@ -77,7 +78,16 @@ MOVED, LEFT = memory(99) | {"shard_id": "other"}, {"status": "left"}
         ({}, {}, disk(6), disk(5), (Q, LATE_MS)),
         ({}, {}, EMPTY, EMPTY, (P, LATE_MS)),
         ({}, {}, DEAD, EMPTY, None),
-        ({}, {}, DEAD, disk(5), (R, LATE_MS)),
+        ({}, {}, DEAD, disk(5), None),
+        ({"missing_copy_timeout_ms": 3_000}, {}, DEAD, disk(5), (R, 3_000)),
+        ({}, WITHOUT_R, DEAD, memory(5), (R, LATE_MS)),
+        (OLD, {}, DEAD, EMPTY, (P, 5_000)),
+        (OLD, {}, DEAD, disk(51), (R, 5_000)),
+        (OLD, WITHOUT_R, EMPTY, DEAD, (P, 5_000)),
+        (OLD, {}, disk(49), EMPTY, (P, 0)),
+        (OLD, {}, DEAD, memory(51), (R, 0)),
+        (OLD | {"missing_copy_timeout_ms": 0}, {}, DEAD, EMPTY, None),
+        ({"stored": (1, 50)}, {}, DEAD, EMPTY, None),
         ({"missing_copy_timeout_ms": 3_000}, {}, DEAD, EMPTY, (P, 3_000)),
         ({"missing_copy_timeout_ms": 1}, {}, DEAD, EMPTY, (P, LATE_MS)),
         ({"missing_copy_timeout_ms": 3_000}, QUORUM, DEAD, EMPTY, None),
@@ -129,6 +139,7 @@ def test_a_restarted_primary_yields_to_the_best_copy_and_waits_for_a_missing_one
     ("ours", "shard", "r", "wait_ms"),
     [
         (STORED, {}, disk(50), LATE_MS),
+        (OLD, {}, disk(50), 5_000),
         (STORED, {}, disk(51), LATE_MS + TURN_MS),
         (STORED, WITHOUT_R, disk(51), LATE_MS),
         (STORED, WITHOUT_R, memory(0), LATE_MS + TURN_MS),
