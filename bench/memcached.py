@@ -63,7 +63,10 @@ def our_kind() -> Kind:
         "grapevine",
         GRAPEVINE_VERSION,
         lambda port, directory: grapevine_argv(
-            ["node", "--port", str(free_port()), "--dir", str(directory), "--set", f"memcached-port={port}"]
+            [
+                *("node", "--engine", "memcached", "--port", str(free_port()), "--dir", str(directory)),
+                *("--set", f"memcached-port={port}"),
+            ]
         ),
         greeting=b"version\r\n",
         welcome=b"V",

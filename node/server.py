@@ -861,6 +861,12 @@ def build_parser() -> argparse.ArgumentParser:
         help="whose defaults apply (default: redis with FILE, or with --PARAMETER options and none that"
         " redis-server lacks; else grapevine)",
     )
+    parser.add_argument(
+        "--engine",
+        choices=("redis", "memcached"),
+        help="memcached: by default, evict any item, save nothing and start empty (default: redis)."
+        " The parameter memcached-port opens its port",
+    )
 
     parser.add_argument(
         "--port", type=int, help="client port (default: 6379); the cluster bus uses this port + 10000"
@@ -926,6 +932,7 @@ def load_config(arguments: argparse.Namespace) -> Config:
         piped=arguments.piped,
         directives=[*directives, *arguments.directives],
         defaults=arguments.defaults or usual_defaults,
+        is_memcached=arguments.engine == "memcached",
     )
 
     if config.text("join") and not config.is_member:
@@ -939,7 +946,7 @@ def _is_redis_form(arguments: argparse.Namespace) -> bool:
     if arguments.file or arguments.piped:
         return True
 
-    own_options = ("cluster", "join", "replica_of", "config", "set", "log_level")
+    own_options = ("cluster", "engine", "join", "replica_of", "config", "set", "log_level")
     if any(getattr(arguments, each) for each in own_options):
         return False
 

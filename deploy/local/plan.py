@@ -106,11 +106,6 @@ class ClusterKind(Enum):
         """Whether it was made with --engine memcached."""
         return self in (ClusterKind.MEMCACHED, ClusterKind.THREADS)
 
-    @property
-    def defaults(self) -> tuple[str, ...]:
-        """Where its nodes' defaults differ from those of the parameters. memcached keeps nothing on disk."""
-        return ("save=",) if self.is_memcached else ()
-
 
 @dataclass(frozen=True, slots=True)
 class ProcessPlan:
@@ -290,7 +285,7 @@ class ClusterPlan(ClusterSettings):
 
     def config(self) -> Config:
         """What all processes share: DIR/processes.conf as it is now, then `settings`. Raises ConfigError."""
-        return shared_config(self.directory, [*self.kind.defaults, *self.settings])
+        return shared_config(self.directory, self.settings, is_memcached=self.kind.is_memcached)
 
     @property
     def node_count(self) -> int:
@@ -506,7 +501,6 @@ def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
         if plan.kind is ClusterKind.THREADS:  # a dead node must not stop the rest of the cache
             yield f"maxmemory={MEMCACHED_BYTES // plan.shards}"
             yield "cluster-require-full-coverage=no"
-            yield from plan.kind.defaults  # only a node with a memcached port has them by itself
     elif plan.endpoints is not None:
         for name, port in zip(ENDPOINT_PARAMETERS, plan.endpoints.ports(), strict=True):
             yield f"{name}={port}"

@@ -21,7 +21,7 @@ from deploy.local.plan import (
 )
 from deploy.local.spawn import grapevine_argv
 from node.config.config import ConfigError
-from node.config.redis_defaults import MEMCACHED_POLICY
+from node.config.redis_defaults import MEMCACHED_DEFAULTS
 
 
 def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
@@ -48,8 +48,9 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
             words += ["--set", f"gossip-key-file={bus_key_file(plan.directory).absolute()}"]
         if config.text("requirepass") and not config.text("masterauth"):  # they lack a login of their own
             words += ["--set", f"masterauth={config.text('requirepass')}"]
-        if plan.kind.is_memcached and "maxmemory-policy" not in config.given:  # its nodes may be members
-            words += ["--set", f"maxmemory-policy={MEMCACHED_POLICY}"]
+        if plan.kind.is_memcached:
+            for name in MEMCACHED_DEFAULTS:
+                words += ["--set", f"{name}={config.text(name)}"]
         bind = config.text("bind")
         if not plan.host and (completed := with_loopback(bind)) != bind:
             words += ["--set", f"bind={completed}"]

@@ -221,7 +221,7 @@ class RollingRestart:
         """Raises Failed if the new processes would lack room. With `force`, it only warns."""
         members = await observe_all(self._names, TIMEOUT_MS)
         views = [each for each in members.values() if isinstance(each, NodeView)]
-        then = shared_config(self.directory, [*self._plan.kind.defaults, *settings])
+        then = shared_config(self.directory, settings, is_memcached=self._plan.kind.is_memcached)
 
         nodes = {self._processes[each.address]: each for each in views if each.role != "router"}
         try:

@@ -44,7 +44,7 @@ from node.config.redis_conf import (
     OUTDATED,
     instead_of_module,
 )
-from node.config.redis_defaults import defaults_for
+from node.config.redis_defaults import DEFAULTS, MEMCACHED_DEFAULTS
 from node.config.size_advice import size_advice
 
 type Apply = Callable[[Value], None]
@@ -131,6 +131,7 @@ class Config:
         self._replaced_users: list[str] = []  # whose included line the file itself replaces
         self._users_changed = False
         self.like_redis = False  # uses Redis's defaults, and paths are relative to `dir`
+        self.is_memcached = False  # has --engine memcached
         self._started_in = Path()  # where the file was first read, if the process changes into `dir`
         self._include_from = Path()  # where Redis would be by now: it changes into each `dir` at that line
         self._modules: list[str] = []  # the paths in `loadmodule` lines
@@ -144,6 +145,7 @@ class Config:
         piped: str = "",
         directives: Sequence[Sequence[str]] = (),
         defaults: str = "grapevine",
+        is_memcached: bool = False,
     ) -> Config:
         """Reads a file and then the command line, which wins.
 
@@ -154,6 +156,7 @@ class Config:
             piped: more lines, from standard input.
             directives: more lines, as the words of each `--name value ...`.
             defaults: a key of DEFAULTS.
+            is_memcached: MEMCACHED_DEFAULTS override those.
 
         Raises:
             ConfigError: lists all problems.
@@ -161,6 +164,7 @@ class Config:
         like_redis = defaults != "grapevine"
         config = cls(file.absolute() if file is not None and like_redis else file)
         config.like_redis = like_redis
+        config.is_memcached = is_memcached
         config._started_in = Path.cwd() if like_redis else Path()
         problems: dict[str, str] = {}
         if file is not None:
@@ -189,7 +193,7 @@ class Config:
             shown = list(problems.values())[:_PROBLEMS_SHOWN]
             more = len(problems) - len(shown)
             raise ConfigError("\n".join([*shown, f"and {more} more"] if more else shown))
-        for name, value in defaults_for(config, defaults).items():
+        for name, value in {**DEFAULTS[defaults], **(MEMCACHED_DEFAULTS if is_memcached else {})}.items():
             if name not in config.given:
                 config._load_value(name, value, "default", problems, in_file=True)
         if config.text("replicaof") and config.is_member:

@@ -232,7 +232,7 @@ MEMORY_PARAMETERS = (
         "maxmemory-policy", Choice(EVICTION_POLICIES), "volatile-lru",
         doc="Which keys the node evicts at `maxmemory` (docs/operate/memory.md). `s3fifo` keeps scans from"
         " displacing popular keys; the others work as in Redis. `noeviction` refuses writes that could need"
-        " memory. A stand-alone node with a port for memcached has the default `allkeys-s3fifo`.",
+        " memory. With `--engine memcached` the default is `allkeys-s3fifo`.",
     ),
     Parameter(
         "maxmemory-samples", Integer(1, 64), 16,

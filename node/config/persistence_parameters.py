@@ -57,8 +57,8 @@ PERSISTENCE_PARAMETERS: Final = (
         "save", SaveRules(), DEFAULT_SAVE_RULES,
         doc="When the node writes a snapshot to `dbfilename`, as pairs of seconds and changes. `900 1 300"
         " 10` saves after 900 s if there was one change, and after 300 s if there were ten. With any rule the"
-        " node also saves at a graceful shutdown. Empty: only on SAVE and BGSAVE. That is the default of"
-        " pods, of the manager's groups, and of memcached's nodes that have no snapshot.",
+        " node also saves at a graceful shutdown. Empty: only on SAVE and BGSAVE. That is the default with"
+        " `--engine memcached`, and in a pod whose volume has no room for two snapshots.",
     ),
     Parameter(
         "dbfilename", FileName(optional=True), "dump.rdb", runtime=False,

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -40,7 +39,8 @@ DIFFERENCES: Final = (
     ),
 )  # fmt: skip
 
-MEMCACHED_POLICY: Final = "allkeys-s3fifo"
+# The values of `--engine memcached`: a node evicts any item, and saves none.
+MEMCACHED_DEFAULTS: Final[Mapping[str, str]] = {"maxmemory-policy": "allkeys-s3fifo", "save": ""}
 _OF_REDIS: Final = {each.name: each.in_redis for each in DIFFERENCES}
 # The values that `--defaults` sets. The images of Redis and Valkey turn protected mode off.
 DEFAULTS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -48,18 +48,6 @@ DEFAULTS: Final[Mapping[str, Mapping[str, str]]] = {
     "redis": _OF_REDIS,
     "redis-image": _OF_REDIS | {"protected-mode": "no"},
 }
-
-
-def defaults_for(config: Config, name: str) -> Mapping[str, str]:
-    """The values of `--defaults NAME`. A node for memcached's clients evicts any item, and saves none."""
-    ports = config.integer("memcached-port"), config.integer("memcached-tls-port")
-    is_memcached = not config.is_member and (any(ports) or config.text("memcached-unixsocket"))
-    if not is_memcached or name != "grapevine":
-        return DEFAULTS[name]
-
-    # A snapshot that nothing replaces would bring its old values back at each start.
-    has_snapshot = Path(config.text("dir"), config.text("dbfilename")).is_file()
-    return {"maxmemory-policy": MEMCACHED_POLICY} | ({} if has_snapshot else {"save": ""})
 
 
 def differing_defaults(config: Config, preset: Container[str] = ()) -> Iterator[str]:

@@ -30,6 +30,7 @@ patches:
           - --set=maxmemory=$(MAXMEMORY)
           - --set=http-port=9121
           - --set=zone=$(ZONE)
+          - --engine=memcached
       - op: replace
         path: /spec/template/spec/containers/0/ports
         value:

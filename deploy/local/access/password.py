@@ -27,10 +27,10 @@ def own_config(directory: Path) -> Path:
     return directory / "processes.conf"
 
 
-def shared_config(directory: Path, settings: Sequence[str] = ()) -> Config:
+def shared_config(directory: Path, settings: Sequence[str] = (), *, is_memcached: bool = False) -> Config:
     """`processes.conf`, if there is one, and then the cluster's settings. Raises ConfigError."""
     file = own_config(directory)
-    return Config.load(file if file.exists() else None, settings)
+    return Config.load(file if file.exists() else None, settings, is_memcached=is_memcached)
 
 
 def password_settings(directory: Path) -> list[str]:

@@ -72,6 +72,7 @@ def test_a_command_line_means_what_it_means_to_redis(peer: str, line: str, tmp_p
         ("--set requirepass=x --maxmemory=1gb", False),
         ("--defaults grapevine FILE", False),
         ("--memcached-port 11211 --maxmemory 1gb", False),
+        ("--engine memcached --maxmemory 1gb", False),
         ("--http-port 9121", False),
         ("--maxmemory 1gb", True),
         ("FILE --set timeout=1", True),
@@ -83,7 +84,7 @@ def test_only_redis_form_gets_redis_defaults(line: str, like_redis: bool, tmp_pa
     shown = config_of(line.replace("FILE", str(tmp_path / "conf"))).shown()
     found = [shown[name] for name in ("bind", "protected-mode", "maxmemory-policy", "save")]
     of_redis = ["* -::*", "yes", "noeviction", "3600 1 300 100 60 10000"]
-    data = ["allkeys-s3fifo", ""] if "memcached" in line else ["volatile-lru", of_redis[-1]]
+    data = ["allkeys-s3fifo", ""] if "--engine" in line else ["volatile-lru", of_redis[-1]]
     assert found == (of_redis if like_redis else ["127.0.0.1", "yes", *data])
 
 

@@ -10,6 +10,7 @@ from client.ports import free_ports
 from node.apply_config import watch_eviction
 from node.config.compaction_parameters import COMPACTION_PARAMETERS
 from node.config.config import Config
+from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.config.redis_defaults import DIFFERENCES, differing_defaults
 from tests.cluster.local import process
@@ -67,18 +68,24 @@ def test_the_terminal_and_the_log_both_get_the_warning(tmp_path: Path) -> None:
     assert [each.read_text().count("write: maxmemory-policy") for each in (terminal, log)] == [1, 1]
 
 
+@pytest.mark.parametrize("has_file", [False, True])
 @pytest.mark.parametrize(
-    ("settings", "policy"),
+    ("settings", "is_memcached", "values"),
     [
-        ([], "volatile-lru"),
-        (["memcached-port=11211"], "allkeys-s3fifo"),
-        (["memcached-unixsocket=memcached.sock"], "allkeys-s3fifo"),
-        (["memcached-port=11211", "maxmemory-policy=noeviction"], "noeviction"),
-        (["memcached-port=11211", "cluster-enabled=yes"], "volatile-lru"),
+        ([], False, ["volatile-lru", DEFAULT_SAVE_RULES]),
+        (["memcached-port=11211"], False, ["volatile-lru", DEFAULT_SAVE_RULES]),
+        (["memcached-unixsocket=memcached.sock"], False, ["volatile-lru", DEFAULT_SAVE_RULES]),
+        ([], True, ["allkeys-s3fifo", ""]),
+        (["maxmemory-policy=noeviction", "save=60 1"], True, ["noeviction", "60 1"]),
     ],
 )
-def test_only_a_memcached_node_evicts_any_key_by_default(settings: list[str], policy: str) -> None:
-    assert Config.load(None, settings).text("maxmemory-policy") == policy
+def test_only_the_engine_changes_the_defaults_for_memcached(
+    settings, is_memcached, values, has_file, tmp_path
+):
+    if has_file:
+        (tmp_path / "dump.rdb").touch()
+    config = Config.load(None, [f"dir={tmp_path}", *settings], is_memcached=is_memcached)
+    assert [config.text("maxmemory-policy"), config.text("save")] == values
 
 
 @pytest.mark.parametrize("limit", ["CONFIG SET maxmemory 2mb", "NAMESPACE SET app PREFIX app: MAXMEMORY 2mb"])
@@ -120,11 +127,3 @@ def test_a_full_node_keeps_its_keys_without_a_ttl_and_names_the_other_policy(tmp
         client.execute_command("NAMESPACE SET rows PREFIX row: MAXMEMORY 3mb")
         with pytest.raises(redis.OutOfMemoryError, match=r"quota.*maxmemory-policy allkeys-s3fifo"):
             [client.set(f"row:{number}", bytes(10_000)) for number in range(2_000)]
-
-
-def test_a_node_for_memcached_saves_only_if_it_has_a_snapshot(tmp_path: Path) -> None:
-    settings = [f"dir={tmp_path}", "memcached-port=11211"]
-    assert Config.load(None, settings).text("save") == ""
-
-    (tmp_path / "dump.rdb").touch()
-    assert Config.load(None, settings).text("save") == Config().text("save") != ""

@@ -65,6 +65,7 @@ spec:
             - --set=maxmemory=$(MAXMEMORY)
             - --set=http-port=9121
             - --set=zone=$(ZONE)
+            - --engine=memcached
             {{- if $tier.size }}
             {{- include "grapevine.tieringArguments" $tier.size | nindent 12 }}
             {{- end }}
@@ -199,7 +200,7 @@ spec:
         - {name: state, emptyDir: {}}
   volumeClaimTemplates: []
   {{- else }}
-  volumeClaimTemplates: # the member's identity and votes; cached data with persistence, or as a shard's last copy
+  volumeClaimTemplates: # the member's identity and votes, and a node's snapshots
     {{- include "grapevine.claim" $claim | nindent 4 }}
   {{- end }}
 {{- end }}
