@@ -44,6 +44,14 @@ def loading_file(path: Path) -> Iterator[None]:
         raise LoadError(f"cannot load {path}: {error}") from error
 
 
+def facts_in(head: bytes) -> dict[bytes, bytes]:
+    """The auxiliary fields at the beginning of a snapshot file."""
+    decoder = Decoder(Keyspace(), keep_expired=True)
+    with contextlib.suppress(SnapshotError):  # `load_snapshot` reports the error later
+        decoder.feed(head)
+    return decoder.aux
+
+
 class Loader:
     """Reads one file after the other.
 
@@ -100,10 +108,7 @@ class Loader:
         """
         with loading_file(path):
             head = await self._blocking(self._files.content, path, HEAD_BYTES, True)
-        decoder = Decoder(Keyspace(), keep_expired=True)
-        with contextlib.suppress(SnapshotError):  # `load_snapshot` reports the error later
-            decoder.feed(head)
-        return StreamPosition.from_facts(decoder.aux)
+        return StreamPosition.from_facts(facts_in(head))
 
     async def read(
         self, path: Path, take: Callable[[memoryview], bool], *, begin: int = 0, end: int = 1 << 62

@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -41,6 +42,7 @@ from node.persistence.linked_saves import (
     may_link,
 )
 from node.persistence.loading import LoadError
+from node.persistence.outdated_snapshot import Retirement, due_retirement, retire, rules_facts
 from node.persistence.rules import RETRY_S, due, parse_rules
 from node.persistence.stored_data import StoredData
 from node.replication.copy_states import CopyEvent, CopyState
@@ -181,6 +183,11 @@ class Persistence(DataFiles):
         self._linked = LinkedSaves()
         self._is_drop_in = config.flag("router-hide-cluster") and Siblings.of(config) is not None
         self._switching = False  # the AOF is being turned on or off
+        self._started_with_rules = False
+        self._retirement = Retirement.NONE  # of the present snapshot file
+        self._is_retiring = False
+        self._is_file_loaded = True  # we have not replaced the file since the start
+        self._is_replaced = False  # the data has changed since the last snapshot, unseen by `_changes`
         self._status = _SaveStatus(int(now_s()), clock_ms(), clock_ms())
 
         self.log = AppendLog(
@@ -309,6 +316,7 @@ class Persistence(DataFiles):
         return False
 
     def save_soon(self, quiet_ms: int = 0) -> None:
+        self._is_replaced = True
         if self._rules:
             self._save_due_ms = self._clock_ms() + quiet_ms
 
@@ -535,6 +543,7 @@ class Persistence(DataFiles):
     async def load(self, *, keep_expired: bool, room_bytes: Callable[[], int | None] = lambda: None) -> None:
         """Loads what `stored.find` has found, and starts the AOF if it is on. See `StoredData.load`."""
         logged = self._config.flag("appendonly")
+        self._started_with_rules = bool(self._rules)
         self._switching = True  # CONFIG SET appendonly takes effect after the loading
         await self.stored.load(keep_expired=keep_expired, room_bytes=room_bytes)
 
@@ -574,6 +583,8 @@ class Persistence(DataFiles):
         self._judge_writes()
         self.log.tick()
         self._save_if_due()
+        if not self._is_retiring and self._due_retirement > self._retirement:
+            self._is_retiring = self._jobs.start_own(self._retire_file, urgent=True)
 
     def _save_if_due(self) -> None:
         if self._save is not None or not self._rules or self._ending or not self._is_whole:
@@ -617,6 +628,10 @@ class Persistence(DataFiles):
             if saved and not wanted and self._save_at_end is None and self._feeds_dump():
                 await self._write(self._begin(hurry=True))  # it may fail, because the log has the data
         if saved or self._ends_anyway or self._save_at_end is False:  # `give_up` may have been called
+            while self._is_retiring:
+                await self._jobs.pause(1)
+            await self._retire_file()
+
             await self.log.close()
             if wanted and saved and self._is_whole:
                 await self._record_end()
@@ -722,6 +737,8 @@ class Persistence(DataFiles):
         try:
             if not self.has_file:
                 raise SnapshotError("dbfilename is empty")
+            while self._is_retiring:  # it would rename the new file
+                await self._jobs.pause(1)
             while written is None or save.later is not None:
                 written = None
                 written = await (self._link(save) if save.source else self._write_once(save))
@@ -750,6 +767,7 @@ class Persistence(DataFiles):
             status.took_s = (status.saved_ms - save.began_ms) // 1000
             status.saves += 1
             status.without_rules = not self._rules
+            self._retirement, self._is_file_loaded, self._is_replaced = Retirement.NONE, False, False
         self._judge_writes()
         return trouble
 
@@ -825,6 +843,7 @@ class Persistence(DataFiles):
             self._engine,
             {
                 **({} if position is None else position.facts()),
+                **(rules_facts(self.path) if self._rules else {}),
                 **script_facts(self._engine),
                 b"ctime": b"%d" % self._now_s(),
                 b"used-mem": b"%d" % self._engine.keyspace.memory()["used_bytes"],
@@ -839,6 +858,36 @@ class Persistence(DataFiles):
             clock_ms=self._clock_ms,
             work_us=self._work_us,
         )
+
+    # --- inside: a file without rules (outdated_snapshot.py) ----------------------------------------------
+    @property
+    def _due_retirement(self) -> Retirement:
+        if self._rules or not self.has_file or self.stored.starts_empty or self._save is not None:
+            return Retirement.NONE
+        if self._is_drop_in:  # its launcher would load the dump in place of our file, as Redis does
+            return Retirement.NONE
+
+        # Until the shard or the log has the file's data, a crash must find it again.
+        is_unused = self._config.is_member and not self._replication.copy.is_current
+        is_unlogged = self._config.flag("appendonly") and not self.log.has_all
+        if is_unused or is_unlogged or not self._is_whole:
+            return Retirement.NONE
+
+        differs = self._changes > 0 or self._is_replaced
+        return due_retirement(started_with_rules=self._started_with_rules, differs=differs)
+
+    async def _retire_file(self) -> None:
+        try:
+            if (step := self._due_retirement) > self._retirement:
+                self._retirement = step
+                was_loaded = self._started_with_rules and self._is_file_loaded
+                await self._blocking(
+                    partial(retire, self._files, self.path, step, was_loaded_with_rules=was_loaded)
+                )
+        except OSError as error:
+            log.error("cannot keep the next start from loading %s: %s. Delete it", self.path, error.strerror)
+        finally:
+            self._is_retiring = False
 
     # --- inside: the primary's file (linked_saves.py) -----------------------------------------------------
     @property

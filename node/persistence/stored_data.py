@@ -12,6 +12,7 @@ import os
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from node import shard_state
@@ -23,6 +24,7 @@ from node.persistence.clean_shutdown import is_end
 from node.persistence.loading import Loader, LoadError, adopt_state, loading_file
 from node.persistence.log_loading import LogLoader
 from node.persistence.manifest import BadLogManifest, LogManifest
+from node.persistence.outdated_snapshot import obey_mark
 from node.replication.history import StreamPosition
 from node.replication.manager import ReplicationManager
 from node.snapshots.disk import NO_ROOM, Blocking, Files
@@ -99,6 +101,12 @@ class StoredData:
         """False if `dbfilename` is empty. `path` then names the directory."""
         return bool(self._config.text("dbfilename"))
 
+    @property
+    def starts_empty(self) -> bool:
+        """Whether the node ignores a snapshot file, because memcached's clients count on an empty start."""
+        config = self._config
+        return config.is_memcached and not (config.text("save") or config.flag("appendonly"))
+
     def progress_fields(self) -> list[tuple[str, object]]:
         """The fields that INFO has only while data is loaded."""
         loading = self._loading
@@ -139,6 +147,11 @@ class StoredData:
             corrupt_tail_bytes=self._config.integer("aof-load-corrupt-tail-max-size"),
             now_s=loading.began_s,
         )
+
+        if self.has_file:
+            has_rules = bool(self._config.text("save"))
+            with self._saying_how_to_go_without(log=False), loading_file(self.path):
+                await self._blocking(partial(obey_mark, self._files, self.path, has_rules=has_rules))
 
         self._manifest = self._single = None
         if self._config.flag("appendonly"):
@@ -184,9 +197,13 @@ class StoredData:
         return self.has_file and await self._size(self.path) is not None
 
     async def _find_snapshot(self) -> bool:
-        if not await self._has_snapshot():
+        has_snapshot = await self._has_snapshot()
+        if has_snapshot and self.starts_empty:
+            log.warning("%s is not loaded: with --engine memcached, that needs save or appendonly", self.path)
+        if not has_snapshot or self.starts_empty:
             self._loading = None
             return False
+
         with self._saying_how_to_go_without(log=False):
             self.found = found = await self._loader.peek(self.path)
         if found is not None and found.shard_id:

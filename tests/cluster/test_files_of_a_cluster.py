@@ -78,3 +78,21 @@ def test_a_cluster_with_a_password_takes_automatic_backups(tmp_path):
             "a backup on each primary",
             describe=cluster.logs,
         )
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("command", [("restart", "--set", "save="), ("config", "set", "save=", "--yes")])
+def test_no_snapshot_returns_after_saves_are_turned_off(tmp_path, command):
+    with running_cluster(
+        tmp_path, shards=1, replicas=0, settings=("appendonly=no",), secured=False
+    ) as cluster:
+        where = ("--dir", str(cluster.directory))
+        cluster.node(cluster.port).set("price", "old")
+        assert cluster.node(cluster.port).save()
+        done = grapevine(*command, *where)
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert cluster.node(cluster.port).set("price", "new", get=True) == b"old"
+
+        assert grapevine("down", "--yes", *where).returncode == 0
+        assert grapevine("up", "--detach", *where).returncode == 0
+        assert cluster.node(cluster.port).get("price") is None
