@@ -112,7 +112,8 @@ class GroupReconciler:
             return Start(plan, known, restore, group.tls, is_first)  # ApplyConfig brings the rest later
         # Parameters and users wait neither for health nor for a step that keeps failing: they may be the
         # cure, or a revocation. After a failure the other steps get a turn, because they may be the cure.
-        config = _apply_config(group.told, plan, wanted) if group.formed and observed.running else None
+        is_up = group.formed and observed.running
+        config = _apply_config(group.told, plan, wanted, self.settings) if is_up else None
         if config is not None and not isinstance(self.failed.get(group.id), ApplyConfig):
             return config
         return self._other_step(group, plan, observed, group.told or wanted) or config
@@ -181,7 +182,7 @@ class GroupReconciler:
         """Records a configuration before it is sent, so that a crash cannot hide a half-applied one."""
         self._warn_if_open(group, step.config, now_s)
         changed = changes((group.told or step.config).parameters, step.config.parameters)
-        if any(not BY_ANY_NAME[name].runtime for name in changed):
+        if any(_needs_restart(name, step.config, self.settings) for name in changed):
             group.outdated = [each.address.host for each in members_of(group, step.plan)]
         group.told = replace(step.config, unsure=step.items)
         _track_outdated(group, self.observed.get(group.id, ObservedGroup()))
@@ -522,7 +523,15 @@ def _kind(group: Group) -> str:
     return source_type(group).replace("-", " ").capitalize()
 
 
-def _apply_config(told: AppliedConfig | None, plan: ClusterPlan, wanted: AppliedConfig) -> ApplyConfig | None:
+def _needs_restart(name: str, wanted: AppliedConfig, settings: ManagerSettings) -> bool:
+    """Only a pod that starts can tell whether its volume has room for the snapshots of the default `save`."""
+    is_left_to_pods = settings.kubernetes is not None and name == "save" and name not in wanted.parameters
+    return is_left_to_pods or not BY_ANY_NAME[name].runtime
+
+
+def _apply_config(
+    told: AppliedConfig | None, plan: ClusterPlan, wanted: AppliedConfig, settings: ManagerSettings
+) -> ApplyConfig | None:
     """What differs from the record, and what the record is unsure of; None if there is nothing."""
     if told == wanted:
         return None
@@ -536,7 +545,7 @@ def _apply_config(told: AppliedConfig | None, plan: ClusterPlan, wanted: Applied
     parameters = {
         name: _default(name) if value is None else value
         for name, value in sorted(names.items())
-        if BY_ANY_NAME[name].runtime
+        if not _needs_restart(name, wanted, settings)
     }
     return ApplyConfig(plan, wanted, parameters, users)
 

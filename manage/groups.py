@@ -211,7 +211,7 @@ def cluster_ids(group: Group, settings: ManagerSettings) -> set[str]:
 
 
 def outlives_restart(group: Group) -> bool:
-    """Whether the group's data survives the restart of one node."""
+    """Whether the group's data is sure to survive a node's restart. The default `save` may lack room."""
     parameters = group.told.parameters if group.told is not None else {}
     return bool(group.replicas) or (group.engine != MEMCACHED and saves_data(parameters))
 

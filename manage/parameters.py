@@ -22,7 +22,7 @@ from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 CLUSTER: Final = "cluster-enabled"
 RESERVED: Final = "reserved-memory-percent"
 # The policy is stated, because a group's processes may be of a release with another default.
-AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru", "save": ""}
+AWS_DEFAULTS: Final = {"maxmemory-policy": "volatile-lru"}
 # The manager sets these for each process, or equally for all groups.
 _OWN: Final = frozenset({
     "zone", "machine",

@@ -38,6 +38,7 @@ REASONS: Final = {
     "LeaveDelayed": "Warning",
     "StopDelayed": "Warning",
     "LastCopySaved": "Warning",
+    "VolumeTooSmall": "Warning",
     "JoinRefused": "Warning",
     "WrongGossipKey": "Warning",
 }

@@ -5,12 +5,13 @@ is Pending or syncing, and disruption budgets do not apply. So the pod uses its 
 
     1. It keeps serving until a replica is in sync, and hands the shard over. It does not wait if the cluster
        has no replicas or stops as a whole, or after SHUTDOWN.
-    2. Unless it has seen another member lead the shard, it saves its data to its volume. Without
-       persistence, the next process deletes that snapshot once the shard has a primary again.
+    2. With `save` rules, it saves like any node. Without them (snapshot_room.py), it saves unless it has
+       seen another member lead the shard, and the next process deletes that snapshot once the shard has a
+       primary again.
 
 When all pods terminate at once, a replica can get the shard after its own wait has ended. So step 2 is
 decided last of all, and whoever has led since its wait saves too. Other replicas do not: an empty one waits
-for its primary at the next start, while one with an older snapshot could replace a primary that is late.
+for its primary at the next start, however late that is.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from deploy.kubernetes.stateful_set import StatefulSet
 from deploy.operations.stopping import saves_at_stop, saves_data
 from node.cluster.member_node import ClusterNode
 from node.lifecycle.graceful_shutdown import hand_over
+from node.persistence.outdated_snapshot import aside_path
 from node.server import Node
 
 log = logging.getLogger("grapevine.pod")
@@ -85,7 +87,7 @@ class LastCopy:
         if not await trio.to_thread.run_sync(self._finds_temporary_snapshot):
             return
 
-        self._has_snapshot = True
+        self._has_snapshot = await trio.Path(self._node.persistence.path).is_file()
         await self._node.loaded.wait()
         while not self._has_primary():  # noqa: ASYNC110 - the election has no event for this
             await trio.sleep(POLL_INTERVAL_S)
@@ -97,9 +99,14 @@ class LastCopy:
 
     def _finds_temporary_snapshot(self) -> bool:
         """Without persistence each snapshot is temporary, also that of a BGSAVE: nothing keeps it current."""
+        return any(path.exists() for path in (*self._temporary_files(), self._marker))
+
+    def _temporary_files(self) -> tuple[Path, ...]:
+        """An outdated snapshot would take the room of the next last copy."""
         persistence = self._node.persistence
-        is_left_over = not self._is_persistent and persistence.has_file and persistence.path.exists()
-        return is_left_over or self._marker.exists()
+        if self._is_persistent or not persistence.has_file:
+            return ()
+        return persistence.path, aside_path(persistence.path)
 
     def _has_primary(self) -> bool:
         election = self._cluster.election
@@ -109,9 +116,9 @@ class LastCopy:
     def _delete_snapshot(self) -> None:
         """Deletes the temporary snapshot, which would otherwise bring back old values at a later restart."""
         try:
-            if not self._is_persistent and self._node.persistence.has_file:
-                log.warning("deleting %s, because this pod has no persistence", self._node.persistence.path)
-                self._node.files.remove(self._node.persistence.path)
+            for path in filter(Path.exists, self._temporary_files()):
+                log.warning("deleting %s, because this pod has no persistence", path)
+                self._node.files.remove(path)
             self._node.files.remove(self._marker)
         except OSError as error:
             log.error("cannot delete %s: %s", error.filename, error.strerror)

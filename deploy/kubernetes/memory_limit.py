@@ -35,7 +35,7 @@ class MemoryLimit:
         if not 0 < percent < 100:
             raise StartError(f"--memory-percent {percent}: choose 1 to 99")
         self._percent, self._cgroup = percent, cgroup
-        self._limit_bytes = self._read()
+        self._limit_bytes = container_limit_bytes(cgroup)
         if not self._limit_bytes:
             raise StartError(
                 f"--memory-percent {percent}: this container has no memory limit to take a share of: set"
@@ -61,7 +61,7 @@ class MemoryLimit:
         while True:
             await trio.sleep(POLL_S)
             try:
-                limit_bytes = self._read()
+                limit_bytes = container_limit_bytes(self._cgroup)
             except OSError as error:  # clients may have taken all file descriptors
                 log.debug("cannot read the memory limit: %s", error)
                 continue
@@ -93,10 +93,11 @@ class MemoryLimit:
             f" process itself, which needs {OWN_BYTES >> 20}: raise resources.limits.memory"
         )
 
-    def _read(self) -> int:
-        """The limit in bytes; 0: none."""
-        for name in LIMITS:
-            if (self._cgroup / name).exists():
-                text = (self._cgroup / name).read_text().strip()
-                return int(text) if text.isdecimal() and int(text) <= LIMIT_BYTES_MAX else 0
-        return 0
+
+def container_limit_bytes(cgroup: Path = CGROUP) -> int:
+    """The memory limit; 0: none."""
+    for name in LIMITS:
+        if (cgroup / name).exists():
+            text = (cgroup / name).read_text().strip()
+            return int(text) if text.isdecimal() and int(text) <= LIMIT_BYTES_MAX else 0
+    return 0

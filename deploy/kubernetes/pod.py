@@ -7,6 +7,7 @@ router`, the process
     announces its name    to cluster clients, once DNS has it (own_name.py)
     chooses its role      slots, or a primary to replicate (node/slots/first_role.py)
     sets maxmemory        to a share of the container's memory limit (memory_limit.py)
+    saves snapshots       only if its volume has room for them (snapshot_room.py)
     protects its shard    if it is told to stop with the last copy (last_copy.py)
     holds back a step     that would evict data (fit.py)
     waits for its turn    as a router, while the nodes restart (router_turn.py)
@@ -42,6 +43,7 @@ from deploy.kubernetes.pod_shape import PodShape, usage_of
 from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.router_turn import CALM_S, NAMED_CALM_S, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
+from deploy.kubernetes.snapshot_room import SnapshotRoom
 from deploy.kubernetes.stateful_set import StatefulSet
 from gossip.machine import UNKNOWN_MACHINE
 from gossip.register import ChangeRefused, NoMajority
@@ -174,8 +176,6 @@ def _own_settings(options: argparse.Namespace, given: Config) -> list[str]:
         settings.append(f"machine={machine}")
     if options.zone_of_node:
         settings.append(f"zone={trio.run(zone_of_node, options.zone_of_node)}")
-    if "save" not in given.given:  # the volume has no room for a new snapshot beside an old one
-        settings.append("save=")
 
     if options.password_file and (password := _read(options.password_file)):
         settings += [f"requirepass={password}", *_member_login(options.password_file, password, given)]
@@ -301,11 +301,14 @@ async def _live(
 ) -> None:
     hold_during_halts()
     account = _account()
+    room = SnapshotRoom(process.config) if isinstance(process, Node) else None
     async with (
         recording_events(account, socket.gethostname(), os.environ.get("POD_UID", "")) as record,
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(_find_part, process, nodes, shape, has_names, account, record)
+        if room is not None:
+            nursery.start_soon(room.run, record)
         if memory is not None and isinstance(process, Node):
             usage = partial(usage_of, process)
             nursery.start_soon(partial(memory.watch, process.config, record, usage, fixed=fixed))

@@ -18,6 +18,7 @@ from manage.settings import USER_ID_FIELDS, Kubernetes
 from manage.state import AppliedConfig
 from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.config.config_text import parameter_line
+from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.version import GRAPEVINE_VERSION
 
 KEYS: Final = "/etc/grapevine/keys"  # where pods find the Secret
@@ -37,6 +38,7 @@ PROCESS_BYTES: Final = 160 << 20  # a node without keys, with buffers and client
 COPY_PERCENT: Final = 25  # of keys and values, while a replica takes its copy or a snapshot is written
 PROMISED_BYTES: Final = 128 << 20  # a pod's memory request without --strict-capacity
 DISK_BYTES: Final = 128 << 20  # without data
+FILES_PERCENT: Final = 220  # of the data: the old and the new file, and the file system's own needs
 
 
 def labels_of(group_id: str) -> dict[str, str]:
@@ -68,7 +70,7 @@ def objects_of(
     settings = by_name["ConfigMap", NAME]["data"]
     settings |= {"SHARDS": str(plan.shards), "REPLICAS": str(plan.replicas)}
     settings["MAXMEMORY"] = config.parameters["maxmemory"]
-    # These pods cannot read their StatefulSet, and would delay its deletion. Their volumes hold no last copy.
+    # These pods cannot read their StatefulSet, and would delay its deletion.
     settings[GRACE_VARIABLE] = "0"
     settings["MEMCACHED_NODES"] = " ".join(str(plan.client_address_of(port)) for port in plan.node_ports)
     settings[CONFIGURATION] += _configuration(config)
@@ -171,8 +173,7 @@ def _shape(nodes: Object, plan: PodPlan, config: AppliedConfig, *, reserves: boo
         container["volumeMounts"].append({"name": "tier", "mountPath": f"{DATA}/{TIER_FOLDER}"})
     if config.parameters.get("value-compression") == "yes":  # the files are not compressed
         data_bytes *= COMPRESSION_FACTOR_MAX
-    # A rewrite briefly needs twice the disk space.
-    on_disk = 2 * (data_bytes + tier_bytes) if keeps_on_disk(config) else 0
+    on_disk = (data_bytes + tier_bytes) * FILES_PERCENT // 100 if _keeps_on_disk(config) else 0
     for volume in volumes_of(nodes):
         volume["storage"] = str(DISK_BYTES + on_disk)
 
@@ -182,6 +183,7 @@ def volumes_of(nodes: Object) -> list[Object]:
     return [claim["spec"]["resources"]["requests"] for claim in nodes["spec"].get("volumeClaimTemplates", ())]
 
 
-def keeps_on_disk(config: AppliedConfig) -> bool:
+def _keeps_on_disk(config: AppliedConfig) -> bool:
     """Whether nodes write their data to their volumes."""
-    return config.parameters.get("appendonly") == "yes" or bool(config.parameters.get("save", "").strip('"'))
+    rules = config.parameters.get("save", DEFAULT_SAVE_RULES)
+    return config.parameters.get("appendonly") == "yes" or bool(rules.strip('"'))

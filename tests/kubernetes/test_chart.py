@@ -78,7 +78,7 @@ def test_drop_in_is_the_preset_of_up() -> None:
 
     assert (PRESET | {"router-proxy-port": "6378"}).items() <= settings("dropIn=true").items()
     changed = settings("dropIn=true,persistence.enabled=false,config.spread-databases=0")
-    assert (changed.get("save"), changed["spread-databases"]) == (None, "0")
+    assert (changed["save"], changed["spread-databases"]) == ("", "0")
     with pytest.raises(HelmError, match="does not support dropIn"):
         settings("dropIn=true,architecture=replication")
 
@@ -126,7 +126,7 @@ def test_kustomize_and_helm_users_get_the_same_objects(directory: str, tmp_path:
 
 
 @pytest.mark.parametrize(
-    ("name", "component", "size"), [("grapevine", "node", "1Gi"), ("grapevine-router", "router", "128Mi")]
+    ("name", "component", "size"), [("grapevine", "node", "2Gi"), ("grapevine-router", "router", "128Mi")]
 )
 def test_installed_statefulsets_can_be_updated(name: str, component: str, size: str) -> None:
     """Kubernetes refuses a change of these fields, so each needs an upgrade step in the changelog."""

@@ -93,7 +93,7 @@ def test_only_an_upgrade_that_takes_room_away_is_checked(release):
         ("dropIn=true", "resources.limits.memory=2Gi"),
         ("dropIn=true", "resources.limits.memory=2Gi,persistence.size=4Gi"),
         ("dropIn=true", "persistence.size=1Gi"),
-        ("shards=3", "persistence.enabled=true"),
+        ("persistence.enabled=false", "persistence.enabled=true"),
         ("shards=3", "persistence.storageClass=fast,router.storageClass="),
         ("shards=3", "router.storageClass=fast"),
         ("shards=3", "persistence.labels.a=b"),
@@ -140,14 +140,15 @@ def test_memory_cannot_outgrow_the_volumes(release):
 @pytest.mark.parametrize(
     ("values", "size"),
     [
-        ("shards=1", "1Gi"),
-        ("resources.limits.memory=8Gi", "7Gi"),
-        ("maxmemory=900mb,resources.limits.memory=8Gi", "2Gi"),
-        ("tiering.size=10Gi", "11Gi"),
-        ("config.value-compression=yes", "4Gi"),
+        ("shards=1", "2Gi"),
+        ("resources.limits.memory=8Gi", "14Gi"),
+        ("maxmemory=900mb,resources.limits.memory=8Gi", "3Gi"),
+        ("tiering.size=10Gi", "23Gi"),
+        ("config.value-compression=yes", "7Gi"),
+        ("persistence.enabled=false,resources.limits.memory=8Gi", "7Gi"),
     ],
 )
-def test_a_new_volume_fits_the_last_copy(release, values, size):
+def test_a_new_volume_fits_its_snapshots(release, values, size):
     release.apply(values)
     assert release.nodes()["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"] == {
         "storage": size
@@ -155,15 +156,28 @@ def test_a_new_volume_fits_the_last_copy(release, values, size):
 
 
 def test_an_installed_volume_stays_unless_the_last_copy_outgrows_it(release):
-    release.apply("resources.limits.memory=2Gi")
-    assert "storage: 2Gi" in release.render("resources.limits.memory=512Mi")
-    with pytest.raises(HelmError, match="installed: 2Gi, wanted: 4Gi"):
+    release.apply("resources.limits.memory=2Gi,persistence.size=2Gi")  # as 0.13 has sized it
+    for memory in ("512Mi", "2Gi", "2200Mi"):
+        assert "storage: 2Gi" in release.render(f"resources.limits.memory={memory}")
+    with pytest.raises(HelmError, match="installed: 2Gi, wanted: 7Gi"):
         release.render("resources.limits.memory=4Gi")
+
+
+def test_more_memory_does_not_end_the_snapshots_unasked(release):
+    release.apply("shards=1")
+    with pytest.raises(HelmError, match="installed: 2Gi, wanted: 4Gi"):
+        release.render("resources.limits.memory=2Gi")
+    with pytest.raises(HelmError, match="installed: 2Gi, wanted: 4Gi"):
+        release.render("tiering.size=1Gi")
+
+    rendered = release.render("resources.limits.memory=2Gi,persistence.enabled=false")
+    assert "storage: 2Gi" in rendered
+    assert 'save ""' in rendered
 
 
 def test_a_release_with_the_former_size_can_be_upgraded(release):
     release.apply("persistence.size=128Mi")
-    assert "storage: 1Gi" not in release.render("shards=3")
+    assert "storage: 2Gi" not in release.render("shards=3")
 
 
 def test_forgotten_values_of_a_drop_in_are_named_first(release):

@@ -15,9 +15,15 @@ KUBERNETES = Kubernetes("caches", "grapevine:test", "fast")
 
 
 @pytest.mark.parametrize(
-    ("compression", "appendonly", "factor"), [("no", "yes", 2), ("yes", "yes", 8), ("yes", "no", 0)]
+    ("chosen", "percent"),
+    [
+        ({}, 220),
+        ({"appendonly": "yes", "save": ""}, 220),
+        ({"value-compression": "yes", "appendonly": "yes", "save": ""}, 880),
+        ({"value-compression": "yes", "save": ""}, 0),
+    ],
 )
-def test_a_volume_holds_two_copies_of_the_plain_data(compression, appendonly, factor):
+def test_a_volume_holds_two_copies_of_the_plain_data(chosen, percent):
     settings = ManagerSettings(Path("/somewhere"), "secret", kubernetes=KUBERNETES)
     driver = Driver(World(), settings)
     driver.call(
@@ -28,7 +34,6 @@ def test_a_volume_holds_two_copies_of_the_plain_data(compression, appendonly, fa
     )
     group = driver.reconciler.state.groups["new"]
     config = wanted_of(driver.reconciler.state, group)
-    chosen = {"value-compression": compression, "appendonly": appendonly, "save": ""}
     config = replace(config, parameters=config.parameters | chosen)
     objects = objects_of(plan_of(group, settings), config, {}, KUBERNETES, reserves=False, restores=False)
     sizes = [
@@ -37,4 +42,4 @@ def test_a_volume_holds_two_copies_of_the_plain_data(compression, appendonly, fa
         if each["kind"] == "StatefulSet"
         for volume in volumes_of(each)
     ]
-    assert max(sizes) == DISK_BYTES + factor * int(config.parameters["maxmemory"])
+    assert max(sizes) == DISK_BYTES + percent * int(config.parameters["maxmemory"]) // 100

@@ -12,7 +12,9 @@ import pytest
 
 from manage.groups import plan_of, wanted_of
 from manage.scaling import Scaler
-from manage.settings import ManagerSettings
+from manage.settings import Kubernetes, ManagerSettings
+from manage.steps import ApplyConfig
+from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.version import GRAPEVINE_VERSION
 from tests.manage.world import AUTO_SCALING, Driver, World
 
@@ -454,3 +456,22 @@ def test_maintenance_waits_until_every_replica_could_take_over() -> None:
     driver.now_s = SUNDAY_S
     driver.settle()
     assert (status(driver), cluster.restarted) == ("available", [])
+
+
+@pytest.mark.parametrize("has_pods", [False, True])
+def test_an_older_group_begins_to_save_but_a_pod_only_once_it_has_seen_its_volume(has_pods: bool) -> None:
+    kubernetes = Kubernetes("caches", "grapevine:test", "fast") if has_pods else None
+    driver = Driver(World(), replace(SETTINGS, kubernetes=kubernetes))
+    create(driver)
+    driver.settle()
+    group = driver.reconciler.state.groups["prod"]
+    assert group.told is not None
+    assert "save" not in group.told.parameters
+
+    group.told = replace(group.told, parameters=group.told.parameters | {"save": ""})
+    step = driver.reconciler.next_step(group)
+    assert isinstance(step, ApplyConfig)
+    assert step.parameters == ({} if has_pods else {"save": DEFAULT_SAVE_RULES})
+
+    driver.settle()
+    assert (status(driver), bool(group.outdated)) == ("available", has_pods)

@@ -62,9 +62,12 @@ router:
 # Each member always has a volume for its identity and votes.
 # A later change of size, storageClass, labels or annotations takes extra steps: "More memory and larger volumes" in the guide.
 persistence:
-  enabled: null # also keep the cached data on the volume: false, or true with dropIn
-  save: null # the snapshot rule, as seconds and changes: 60 1, or Redis's with dropIn
-  size: "" # of each node: room for one copy of its data, or 2Gi when enabled, where it needs twice maxmemory. Of the manager: 20Gi
+  # null   nodes save by Redis's rules, if their volumes have room for two snapshots. With dropIn, it means true
+  # true   they save by `save`, and refuse writes if that fails
+  # false  only the last copy of a shard saves, when its pod ends
+  enabled: null
+  save: null # when enabled, the snapshot rule as seconds and changes: 60 1, or Redis's with dropIn
+  size: "" # of each node: room for two snapshots, or for one with false. With true: 2Gi, and it needs twice maxmemory. Of the manager: 20Gi
   storageClass: ""
   labels: {}
   annotations: {}

@@ -154,9 +154,9 @@ spec:
             secretName: grapevine-gossip
             defaultMode: 0440
             optional: true # if it is missing, the pod logs how to create it
-  volumeClaimTemplates: # the member's identity and votes; cached data with persistence, or as a shard's last copy
+  volumeClaimTemplates: # the member's identity and votes, and a node's snapshots
     - metadata:
         name: state
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: 1Gi}}
+        resources: {requests: {storage: 2Gi}}

@@ -1,4 +1,4 @@
-# The base cluster with persistence: each node saves a snapshot to its volume every minute if data has changed,
+# The base cluster with more snapshots than Redis's rules give: each node saves every minute if data has changed,
 # and at shutdown.
 #   kubectl apply -k deploy/kubernetes/disk
 apiVersion: kustomize.config.k8s.io/v1beta1
@@ -9,6 +9,3 @@ patches:
   - target: {kind: StatefulSet, name: grapevine}
     patch: |
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --set=save=60 1}
-      - op: replace # two snapshots, the old and the new one
-        path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
-        value: 2Gi

@@ -19,7 +19,7 @@ patches:
     patch: |
       - {op: replace, path: /spec/template/spec/containers/0/resources/requests, value: {cpu: 2000m, memory: 16Gi}}
       - {op: replace, path: /spec/template/spec/containers/0/resources/limits/memory, value: 16Gi}
-      - op: replace # the last copy of a shard: MEMORY_PERCENT of the limit, and 128Mi
+      - op: replace # two snapshots: 2.2 times MEMORY_PERCENT of the limit, and 128Mi
         path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
-        value: 13Gi
+        value: 29Gi
       - {op: add, path: /spec/volumeClaimTemplates/0/spec/storageClassName, value: fast}

@@ -14,6 +14,6 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/resources/requests/ephemeral-storage, value: 10Gi}
       - {op: add, path: /spec/template/spec/containers/0/volumeMounts/-, value: {name: tier, mountPath: /tier}}
       - {op: add, path: /spec/template/spec/volumes/-, value: {name: tier, emptyDir: {sizeLimit: 10Gi}}}
-      - op: replace # the last copy of a shard, with the values of both tiers
+      - op: replace # two snapshots, with the values of both tiers
         path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
-        value: 11Gi
+        value: 23Gi

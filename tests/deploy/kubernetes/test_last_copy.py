@@ -21,10 +21,12 @@ from node.snapshots.disk import Files
 from tests.deploy.kubernetes.loopback_pods import LoopbackPods
 from tests.support.views import topology_of
 
+NO_ROOM = "maxmemory=1000000gb"  # on no volume, so these pods have no `save` rules
+
 
 @pytest.mark.extended
 def test_a_shard_survives_its_primary_with_a_late_replica_and_with_none(tmp_path):
-    with LoopbackPods(tmp_path, 1) as pods:
+    with LoopbackPods(tmp_path, 1, NO_ROOM) as pods:
         for number in (0, 1):
             pods.start(number)
         first = pods.wait_in_sync()
@@ -49,7 +51,7 @@ def test_a_shard_survives_its_primary_with_a_late_replica_and_with_none(tmp_path
 
 @pytest.mark.extended
 def test_a_primary_that_hands_over_at_shutdown_saves_nothing(tmp_path):
-    with LoopbackPods(tmp_path, 1) as pods:
+    with LoopbackPods(tmp_path, 1, NO_ROOM) as pods:
         for number in (0, 1):
             pods.start(number)
         primary = pods.wait_in_sync()
@@ -71,7 +73,7 @@ def test_a_shard_survives_a_stop_of_all_its_pods(tmp_path):
     def snapshots():
         return list(tmp_path.glob("*/dump.rdb"))
 
-    with LoopbackPods(tmp_path, 1) as pods:
+    with LoopbackPods(tmp_path, 1, NO_ROOM) as pods:
         primary = start()
         for stop in ("the primary first", "the replica first", "SHUTDOWN"):
             pods.wait(partial(pods.call, primary, "SET", "key", stop), "a write")
@@ -90,7 +92,7 @@ def test_a_shard_survives_a_stop_of_all_its_pods(tmp_path):
 
 @pytest.mark.extended
 def test_the_snapshot_outlasts_a_crash_and_a_stop_before_the_shard_is_back(tmp_path):
-    with LoopbackPods(tmp_path, 2, "shutdown-timeout=1") as pods:
+    with LoopbackPods(tmp_path, 2, NO_ROOM, "shutdown-timeout=1") as pods:
         for number in range(3):
             pods.start(number, grace_s=2)
         primary = pods.wait_in_sync()

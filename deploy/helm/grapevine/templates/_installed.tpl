@@ -53,6 +53,14 @@ grapevine/claim: {{ toJson $facts | sha256sum | trunc 8 | quote }}
 {{- (last .).MAXMEMORY | default (div (mul $limit (last .).MEMORY_PERCENT) 100) | toString | include "grapevine.redisBytes" }}
 {{- end }}
 
+{{/* Takes the same. The size of the running nodes' largest snapshot in bytes. */}}
+{{- define "grapevine.installedDataBytes" -}}
+{{- $arguments := (first (first .).spec.template.spec.containers).args | join " " }}
+{{- $tier := regexFind "tiering-max-bytes=[0-9]+" $arguments | trimPrefix "tiering-max-bytes=" | default "0" }}
+{{- $compresses := regexMatch "(?mi)^value-compression +yes" (get (last .) "grapevine.conf") }}
+{{- mul ($compresses | ternary 4 1) (add (include "grapevine.installedMaxmemoryBytes" .) $tier) }}
+{{- end }}
+
 {{/*
 The Secrets that the Job in keys.yaml makes, as YAML: gossip, auth and tls. Where Helm sees the cluster, the templates make
 and keep them, which needs neither a pod nor a permission. They also do so without rbac.create.

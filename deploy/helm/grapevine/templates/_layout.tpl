@@ -18,6 +18,7 @@ Everything that follows from the architecture, as YAML.
 {{- $disk := .Values.persistence }}
 kind: {{ $kind }}
 onDisk: {{ kindIs "bool" $disk.enabled | ternary $disk.enabled $dropIn }}
+savesNothing: {{ and (kindIs "bool" $disk.enabled) (not $disk.enabled) }}
 save: {{ kindIs "string" $disk.save | ternary $disk.save ($dropIn | ternary "3600 1 300 100 60 10000" "60 1") | quote }}
 shards: {{ $shards }}
 replicas: {{ $replicas }}
@@ -174,6 +175,9 @@ grapevine.conf: |
   # Members and clients are other pods. The NetworkPolicy decides who gets in.
   protected-mode no
   gossip-key-file /etc/grapevine/keys/gossip.keys
+  {{- if $layout.savesNothing }}
+  save ""
+  {{- end }}
   {{- range $parameter, $lines := include "grapevine.parameters" . | fromJson }}
   {{- range $lines }}
   {{ $parameter }} {{ . }}

@@ -75,22 +75,36 @@ would lose against free resources. tests/kubernetes/test_placement.py checks the
 {{- if .Values.persistence.size }}{{ .Values.persistence.size }}
 {{- else if eq $layout.kind "manage" }}20Gi
 {{- else if $layout.onDisk }}2Gi
-{{- else }}{{ include "grapevine.lastCopySize" . }}
+{{- else }}{{ include "grapevine.snapshotsSize" . }}
 {{- end }}
 {{- end }}
 
 {{/*
-Room for the snapshot that the last copy of a shard writes when its pod ends, and 128Mi for the rest.
-Kubernetes cannot change an installed size. So one that is enough stays, and so does the 128Mi of a release from before 0.13.
+Room for two snapshots, the old and the new one, a tenth more for the file system, and 128Mi for the rest.
+With persistence.enabled=false, room for the one that the last copy of a shard writes when its pod ends.
+
+Kubernetes cannot change an installed size, and a pod without room for two snapshots saves only a last copy. So a size stays if it
+serves as well as it has so far, and so does the 128Mi of a release from before 0.13.
 */}}
-{{- define "grapevine.lastCopySize" -}}
-{{- $data := add (include "grapevine.maxmemoryBytes" .) (dig "size" "" (.Values.tiering | default dict) | default "0" | include "grapevine.bytes") }}
-{{- if include "grapevine.compresses" . }}{{ $data = mul 4 $data }}{{ end }}
+{{- define "grapevine.snapshotsSize" -}}
+{{- $layout := include "grapevine.layout" . | fromYaml }}
+{{- $tier := dig "size" "" (.Values.tiering | default dict) | default "0" | include "grapevine.tieringBytes" }}
+{{- $factor := empty (include "grapevine.compresses" .) | ternary 1 4 }}
+{{- $data := mul $factor (add (include "grapevine.maxmemoryBytes" .) $tier) }}
 {{- $rest := include "grapevine.bytes" "128Mi" | int64 }}
-{{- $size := printf "%dGi" (divf (add $data $rest) (include "grapevine.bytes" "1Gi") | ceil | int64) }}
-{{- range include "grapevine.installedNodes" . | fromJson | dig "spec" "volumeClaimTemplates" list }}
+{{- $forLastCopy := add $data $rest }}
+{{- $wanted := $layout.savesNothing | ternary $forLastCopy (add (div (mul 22 $data) 10) $rest) }}
+{{- $size := printf "%dGi" (divf $wanted (include "grapevine.bytes" "1Gi") | ceil | int64) }}
+
+{{- $nodes := include "grapevine.installedNodes" . | fromJson }}
+{{- range dig "spec" "volumeClaimTemplates" list $nodes }}
 {{- $installed := include "grapevine.bytes" .spec.resources.requests.storage | int64 }}
-{{- if or (eq $installed $rest) (ge $installed (add $data $rest)) }}{{ $size = .spec.resources.requests.storage }}{{ end }}
+{{- $needed := $wanted }}
+{{- with (lookup "v1" "ConfigMap" $.Release.Namespace (include "grapevine.fullname" $)).data }}
+{{- $before := include "grapevine.installedDataBytes" (list $nodes .) | int64 }}
+{{- if or (le $data $before) (lt $installed (mul 2 $before)) }}{{ $needed = $forLastCopy }}{{ end }}
+{{- end }}
+{{- if or (eq $installed $rest) (ge $installed $needed) }}{{ $size = .spec.resources.requests.storage }}{{ end }}
 {{- end }}
 {{- $size }}
 {{- end }}
