@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from node.persistence.loading import HEAD_BYTES, facts_in
-from node.snapshots.disk import Files, replace_small_file
+from node.snapshots.disk import Files
 
 log = logging.getLogger("grapevine.persistence")
 
@@ -65,7 +65,8 @@ def retire(files: Files, path: Path, step: Retirement, *, was_loaded_with_rules:
         _set_aside(files, path)
         files.remove(_mark_path(path, head))
     else:
-        replace_small_file(files, _mark_path(path, head), b"")
+        files.close(files.create(_mark_path(path, head)))
+        files.sync_directory(path.parent)
         log.info("save has no rules, so only a start with rules would load %s again", path)
 
 
