@@ -19,7 +19,7 @@ from node.config.service_parameters import OWN_PORT
 from node.context import process_of
 from node.engine.proxy.forwarding import is_plain
 from node.engine.proxy.redirecting import RedirectedClient
-from node.engine.requests.reply import Reply, Verbatim
+from node.engine.requests.reply import POLL_NAME, Reply, Verbatim
 from node.monitoring.info import LOCAL
 from node.network.endpoints import client_port
 from router.proxy.slot_map import is_tool, show_members_to
@@ -33,16 +33,17 @@ OWN_SECTIONS: Final = frozenset({"server", "replication", "cluster"})  # of INFO
 
 
 def speaks_to_router(session: Session) -> bool:
-    """Whether a client of the redirecting port means this process: a tool, or a client of its own port."""
+    """Whether a client of the redirecting port means this process: by its name, or at the own port."""
     own_port = process_of(session).config.integer(OWN_PORT)
-    return is_tool(session) or session.local_address.endswith(f":{own_port}")
+    is_at_own_port = own_port != 0 and session.local_address.endswith(f":{own_port}")
+    return session.name == POLL_NAME or is_at_own_port
 
 
 def listed_as_myself(session: Session) -> str:
     """The id of the member whose view this client gets in CLUSTER NODES."""
     member = process_of(session).cluster
     assert member is not None
-    if not isinstance(session, RedirectedClient) or speaks_to_router(session):
+    if not isinstance(session, RedirectedClient) or is_tool(session) or speaks_to_router(session):
         return member.id
 
     # `redis-cli --cluster` begins so. It would send this router what is meant for that node, even SHUTDOWN.

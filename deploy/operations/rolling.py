@@ -144,7 +144,11 @@ def is_loading(view: NodeView | str) -> bool:
 
 async def wait_out_leases(address: Address) -> None:
     """Waits for one lease. A restarted voter refuses a takeover until its earlier leases have expired."""
-    await trio.sleep(int((await parameters(address))["lease-ms"]) / 1000)
+    reply = await call_ok(
+        address, "GRAPEVINE", "CONFIG", "USED", "lease-ms"
+    )  # a router needs no primary then
+    assert isinstance(reply, list)
+    await trio.sleep(int(as_dict(reply)["lease-ms"]) / 1000)
 
 
 async def is_in_sync(replica: NodeView) -> bool:

@@ -137,7 +137,7 @@ def test_the_proxy_has_each_command_without_keys_that_means_more_there():
 def test_the_two_ports_give_the_same_answers(cluster, connect):
     fill(cluster)
     redirecting, proxy = connect(), connect(cluster.proxy_port)
-    assert redirecting("CONFIG SET slowlog-max-len 77") == b"OK"
+    assert redirecting("INFO local", "CONFIG SET slowlog-max-len 77") == b"OK"
     assert {connect(port)("CONFIG GET slowlog-max-len")[1] for port in cluster.ports} == {b"77"}
 
     slot = redirecting(f"CLUSTER KEYSLOT {KEYS[0].decode()}")
@@ -199,13 +199,15 @@ def test_after_a_refused_select_nothing_acts_on_another_database(cluster, connec
 @pytest.mark.extended
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
 def test_the_options_of_redis_cli_work_at_the_router(tmp_path):
-    with running_cluster(tmp_path / "cluster", shards=2, replicas=0, secured=False) as cluster:
+    settings = (f"unixsocket={tmp_path}/socket",)
+    with running_cluster(tmp_path / "c", shards=2, replicas=0, secured=False, settings=settings) as cluster:
         fill(cluster)
         address = f"127.0.0.1:{cluster.router_port}"
         for options, expected in (
             ("--bigkeys", "40 strings"),
             ("--memkeys", "40 strings"),
             ("--scan", "key:39"),
+            (f"-s {tmp_path}/socket INFO keyspace", "keys=40"),
             (f"--rdb {tmp_path}/dump.rdb", "finished with success"),
             (f"--cluster check {address}", "40 keys in 2"),
         ):
