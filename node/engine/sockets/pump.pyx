@@ -233,9 +233,11 @@ cdef int _run_all_but(Pump pump, Session session, Py_ssize_t later_bytes) except
     session.waits_for_halt = False
     pump._begin_slice(session)
 
-    consumed_bytes = session.process(session.inbuf.data + session.in_at, len_bytes, pump.commands_per_turn)
-    if session.fd >= 0:
-        session.in_at += consumed_bytes
+    if later_bytes == 0:  # this also frees the buffer
+        session.run_buffered(pump.commands_per_turn)
+    else:
+        consumed_bytes = session.process(session.inbuf.data + session.in_at, len_bytes, pump.commands_per_turn)
+        session.in_at += consumed_bytes if session.fd >= 0 else 0
     return pump._after(session)
 
 

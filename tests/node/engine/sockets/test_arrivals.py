@@ -66,6 +66,7 @@ def test_a_new_write_waits_for_all_that_was_held(node):
     node.engine.unpause("client")  # as at its timeout: no tick has resumed the clients yet
     send(node, new, encode_command("RPUSH", "log", 5_001))
     assert logged(node, 5_002) == list(range(5_002))
+    assert max(each.query_capacity_bytes for each in node.pump.sessions.values()) < 100_000
 
 
 def test_a_client_that_blocks_or_is_paused_again_holds_up_no_other(node):
