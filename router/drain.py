@@ -151,10 +151,11 @@ class Drain:
 
     def _end_wait(self, client: Client) -> None:
         """Ends a blocking command: with the connection, or as at its timeout if that would repeat a write."""
-        if client.node_wait is not None and client.would_repeat_write:
-            client.node_wait.unblock(False)
-        else:
+        wait = client.node_wait
+        if wait is None or not client.would_repeat_write:
             self._pump.end_input(client)
+        elif wait.unblocked_with_error is None:  # a second time would cut off the reply
+            wait.unblock(False)
 
     # --- all clients ----------------------------------------------------------------------------------
 

@@ -179,6 +179,20 @@ async def test_a_pipeline_in_pieces_is_answered_whole_and_no_other_begins(
     assert await has_stopped(cluster)
 
 
+async def test_a_waiting_pop_behind_a_write_ends_as_at_its_timeout(cluster, steps):
+    cluster.replies["a"] = [b":1\r\n", b"", b""]
+    await cluster.send("INCR k|BRPOP k 0")
+    assert await cluster.outcome() == 1
+    await until(lambda: len(cluster.received) == 2)
+
+    cluster.router.stop()
+    await steps.reach(RECORD)
+    await until(lambda: len(cluster.received) == 3)  # it is sent again, to time out at once
+    await steps.reach(RECORD)
+    await cluster.last_stream.send_all(b":0\r\n")
+    assert await cluster.outcome() == 0
+
+
 async def test_a_wait_for_replicas_is_not_withdrawn_before_the_last_step(cluster, steps):
     await cluster.send("INCR k")
     assert await cluster.outcome() == 1

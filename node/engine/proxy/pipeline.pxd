@@ -129,6 +129,8 @@ cdef class Pipeline(Requester):
     cdef uint64_t all_writes_end  # the same for any node
     cdef uint64_t first_write_end  # one more than the number of the first write in its present pipeline; 0: there is none
     cdef bint has_written_alone  # that pipeline has an answered write that ran alone
+    cdef uint64_t pipeline_first  # the number of its first request
+    cdef bint has_pipelined  # an earlier pipeline had a write among several requests
     cdef int64_t piece_start_bytes  # the input before the last read that began with a new request
     cdef uint64_t gathered_end  # one more than the number of its last gathered request
     cdef uint64_t barrier_end  # a write waits for the requests with lower numbers

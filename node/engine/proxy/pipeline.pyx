@@ -21,7 +21,7 @@ are already on their way behind a refused one (requests/routers.pyx).
 
 After a close, a library resends its whole *pipeline*: the requests that it has sent without awaiting a reply. So once a write of a
 pipeline is answered, the others get replies too, if only errors. Nothing marks a pipeline's end. We take it for ended when all is
-answered, unless the input comes in pieces so large that a library's buffer may have cut them (`note_piece`).
+answered, unless the client is known to pipeline writes, and its input is so large that a library may have cut it (`note_piece`).
 
 All queues are bounded. A client has a window of requests in flight (window.pxd). The window is smaller if replies are large,
 because the client may not read them. Further requests wait.
@@ -182,6 +182,15 @@ cdef bint _has_waiting_write(Pipeline client) except -1:
         if is_whole and not (request.muted or request.reads) and _own_reply(client, request) is not None:
             return True
     return False
+
+
+cdef inline bint _pipelines_writes(Pipeline client) noexcept:
+    return client.has_pipelined or (client.first_write_end != 0 and client.next - client.pipeline_first > 1)
+
+
+# Whether input that arrives now may be the next piece of its pipeline. A client that awaits each reply sends no pieces.
+cdef inline bint _may_go_on(Pipeline client) noexcept:
+    return _pipelines_writes(client) and client.engine.monotonic_ms - client.read_ms < PIECE_GAP_MS
 
 
 # Writes the reply to the oldest request, and the router's replies around it.
@@ -411,7 +420,9 @@ cdef class Pipeline(Requester):
         cdef bint is_answered = self.first == self.next and not self.blocked and self.out.used_bytes == self.out_sent
         self.piece_start_bytes = start_bytes
 
-        if is_answered and not (is_cut and self.engine.monotonic_ms - self.read_ms < PIECE_GAP_MS):
+        if is_answered and not (is_cut and _may_go_on(self)):
+            self.has_pipelined = _pipelines_writes(self)
+            self.pipeline_first = self.next
             self.first_write_end = 0
             self.has_written_alone = False
         return 0
@@ -420,8 +431,7 @@ cdef class Pipeline(Requester):
     def may_send_more(self):
         """Whether its pipeline has a write, and its last input may have been a piece that others follow."""
         cdef bint is_large = self.input_bytes - self.piece_start_bytes >= PIECE_BYTES
-        cdef bint is_recent = self.engine.monotonic_ms - self.read_ms < PIECE_GAP_MS
-        return (self.first_write_end != 0 or self.has_written_alone) and is_large and is_recent
+        return (self.first_write_end != 0 or self.has_written_alone) and is_large and _may_go_on(self)
 
     cdef bint owes_all_replies(self) noexcept:
         """Whether a write of its present pipeline has been answered, and the client waits for the rest."""

@@ -80,9 +80,11 @@ async def test_only_a_write_of_the_same_pipeline_replaces_the_close(shards, befo
 
 
 @pytest.mark.parametrize("large_piece", [0, 1])
-async def test_the_pieces_of_a_long_pipeline_belong_together(shards, large_piece):
-    client = await shards.client("GET s", "GET t")
-    session = shards.session_of(client)
+@pytest.mark.parametrize("pipelines", [True, False])
+async def test_large_input_continues_only_the_pipeline_of_a_client_that_has_some(
+    shards, large_piece, pipelines
+):
+    client = await shards.client("GET s", *["SET t 1"] * pipelines, "GET t")
     pieces = [f"RPUSH {key} {'v' * (6_000 if at == large_piece else 1)}" for at, key in enumerate("ts")]
     shards.a.otherwise, shards.b.otherwise = HANG_UP, b":1\r\n"
 
@@ -90,7 +92,7 @@ async def test_the_pieces_of_a_long_pipeline_belong_together(shards, large_piece
     assert await client(pieces[0]) == 1
     outcome = await client(pieces[1])
     has_stalled = time.monotonic() - began_s > 0.25
-    assert (outcome, session.closing) == (UNKNOWN, False) or has_stalled
+    assert outcome == (UNKNOWN if pipelines else CLOSED) or has_stalled
 
 
 @pytest.mark.parametrize(("before", "ahead"), [("PING", []), ("PING", ["GET t"]), ("WATCH s", [])])
