@@ -138,6 +138,17 @@ def test_a_burst_of_large_values_is_stored_or_fails_for_its_senders(drop_in):
         assert any(list(pool.map(send, range(32))))
 
 
+def test_a_transaction_near_the_limit_keeps_its_connection(drop_in):
+    with beside_others(drop_in):
+        transaction = drop_in.client.pipeline()
+        for number in range(5500):
+            transaction.set(number, bytes(MB // 100))
+
+        with suppress(redis.OutOfMemoryError):
+            assert all(transaction.execute())
+        assert drop_in.client.exists(*range(5500)) in (0, 5500)
+
+
 # --- very many arguments ----------------------------------------------------------------------------------
 
 

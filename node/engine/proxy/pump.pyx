@@ -475,7 +475,9 @@ cdef class ProxyPump(Pump):
         cdef Client client = session if isinstance(session, Client) else None
         if client is None or client.in_flight == 0:
             return False
-        return client.kept_value_bytes > max(client.waiting_bytes() + client.out.used_bytes + client.early.used_bytes, JUDGED_BYTES)
+
+        cdef Py_ssize_t other_bytes = client.waiting_bytes() + client.out.used_bytes + client.early.used_bytes
+        return client.kept.used_bytes + client.kept_value_bytes > max(other_bytes, <Py_ssize_t> JUDGED_BYTES)
 
     def may_lack_reply_to_write(self, Session session not None, bint drops_output):
         cdef Client client = session if isinstance(session, Client) else None
