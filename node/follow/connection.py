@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -78,11 +79,14 @@ class SourceClient:
         major = info_fields(reply).get("valkey_version", "").partition(".")[0]
         return major.isdecimal() and int(major) >= 8
 
-    async def has_redisjson(self, pipe: Pipe) -> bool:
-        """Whether the server's JSON commands are those of RedisJSON. Grapevine only lists that module."""
+    async def redisjson_version(self, pipe: Pipe) -> int:
+        """That of the server's RedisJSON, such as 80800. 0 without it. Grapevine only lists that module."""
         server, modules = await self.ask(pipe, ("INFO", "server"), ("INFO", "modules"))
-        is_ours = "grapevine_version" in info_fields(server)
-        return not is_ours and "module:name=ReJSON," in _text(modules, "INFO")
+        if "grapevine_version" in info_fields(server):
+            return 0
+
+        found = re.search(r"module:name=ReJSON,ver=(\d{1,9})", _text(modules, "INFO"))
+        return int(found[1]) if found else 0
 
     async def report(self, pipe: Pipe, address: Address, *, cluster: bool = False) -> Report:
         """Polls a server. `cluster`: it is known to be in cluster mode, which saves a round trip."""

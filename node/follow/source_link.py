@@ -75,7 +75,7 @@ class SourceLink:
         self._installing: SlotSet = 0
         self._grown_ms = self._lacking_ms = 0
         self._needs_snapshot = False
-        self._has_redisjson = False
+        self._redisjson_version = 0
         self._may_resume = True  # False after a handshake that no stream followed
         self._wasted_syncs = 0  # full syncs in a row that no lasting stream followed
 
@@ -172,7 +172,7 @@ class SourceLink:
                 follower.setting.compress, slow
             )
             valkey = report.cluster and not report.feeds and await follower.client.is_valkey(pipe)
-            self._has_redisjson = not report.feeds and await follower.client.has_redisjson(pipe)
+            self._redisjson_version = 0 if report.feeds else await follower.client.redisjson_version(pipe)
             resumes = self._may_resume and position is not None and position.offset >= report.backlog_from
             self._may_resume = False
             connection = SyncConnection(
@@ -298,7 +298,7 @@ class SourceLink:
             skip_types=follower.setting.skip_types,
             names=self._names,
         )
-        session = applying_session(self._engine, has_redisjson=self._has_redisjson)
+        session = applying_session(self._engine, redisjson_version=self._redisjson_version)
         began_ms = self._lacking_ms = manager.now_ms()
         status.state, self._may_resume = "streaming", True
         log.info("following %s from offset %d", self._address, copied.offset)

@@ -40,7 +40,7 @@ from node.engine.memory.table cimport __builtin_prefetch
 from node.engine.requests.registry cimport Registry
 from node.engine.requests.session cimport Session
 
-from node.engine.requests.followed_stream import NO_JSON_NOTE, REDISJSON_NOTE
+from node.engine.requests.followed_stream import NO_DEEP_PATHS_NOTE, NO_JSON_NOTE, REDISJSON_NOTE
 from node.engine.requests.reply import CommandError
 
 cdef enum:
@@ -56,6 +56,7 @@ cdef tuple EXPECTED = (b"", b"not a bool", b"does not contains a number", b"not 
 cdef const char *NO_KEY = "ERR could not perform this operation on a key that doesn't exist"
 cdef const char *NOT_AT_ROOT = "ERR new objects must be created at the root"
 cdef const char *UNMATCHED = "ERR its path matches nothing to change here. Does the source have json-auto-create-deep-paths?"
+cdef const char *DEPENDS = "ERR one of its paths depends on an earlier triple"
 
 ctypedef int (*handler_fn)(Session s, Request r) except -1
 # Writes the reply for one match, and may record edits.
@@ -101,7 +102,7 @@ cdef inline bint _is_followed(Request r) noexcept:
     return r.may_refuse and not r.path.is_strict
 
 
-# RedisJSON replicates only a write that has matched.
+# Except for JSON.MSET, RedisJSON replicates only a write that has matched.
 cdef int _reply_unmatched(Session s, Request r) except -1:
     return refuse(UNMATCHED) if _is_followed(r) else s.reply_null()
 
@@ -509,18 +510,61 @@ cdef int _edit_copy(Session s, Request r, int index, dict copies, dict drafts) e
     return 0
 
 
-# RedisJSON selects all paths of a JSON.MSET before it applies the first triple. This check selects the path again.
-cdef int _check_followed_triple(Request r, bint is_key_repeated) except -1:
-    if r.path.count == 0:
-        refuse(UNMATCHED)
-    if not is_key_repeated:
+# Whether a match begins within this value, or at it. The matches are sorted.
+cdef inline bint _holds_match(Request r, const uint8_t *value) noexcept:
+    return _match_from(r, value) < _match_from(r, after(value))
+
+
+# Adds the names and indexes that lead to each outermost match within this value.
+cdef int _add_places(Request r, const uint8_t *value, tuple place, set places) except -1:
+    if _match_from(r, value) < _match_from(r, value + 1):
+        places.add(place)
         return 0
 
-    cdef bint is_present = _has_match(r, True), is_same = False
-    if r.entry != NULL and r.path.is_static and b"[-" not in span_bytes(r.path.text):
-        r.path.select(document_of(r.entry).at, UPSERT)
-        is_same = r.path.count == 1 and _has_match(r, is_present)
-    return _select(r, UPSERT) if is_same else refuse("ERR one of its paths depends on an earlier triple")
+    cdef bint is_object = kind_of(value) == OBJECT
+    cdef const uint8_t *item = content_of(value).at
+    cdef const uint8_t *inner
+    cdef Py_ssize_t index
+    for index in range(count_of(value)):
+        checkpoint(LOOKUP_WORK)
+        inner = after(item) if is_object else item
+        if _holds_match(r, inner):
+            _add_places(r, inner, place + (span_bytes(content_of(item)) if is_object else index,), places)
+        item = after(inner)
+    return 0
+
+
+# Where the path would write in this document, in a form that compares between documents. It spoils the selection.
+cdef set _places_in(Request r, const uint8_t *document):
+    cdef set places = set()
+    r.document = document
+    _select(r, UPSERT)
+    _choose_targets(r, False)
+    if r.path.count == 0:
+        return places
+
+    cdef Match *first = match_at(r.path, 0)
+    cdef bint is_new = first.at == ABSENT
+    if is_new:  # it is the only match, and its parent stands for it
+        first.at = first.parent
+    sort_matches(r.path)
+    _add_places(r, document, (is_new,), places)
+    return places
+
+
+# RedisJSON selects all paths of a JSON.MSET before it applies the first triple. False: it has skipped this one.
+cdef bint _check_followed_triple(Session s, Request r) except -1:
+    cdef const uint8_t *edited = r.document
+    if r.entry == NULL:
+        refuse(DEPENDS)
+
+    cdef const uint8_t *stored = document_of(r.entry).at
+    cdef set places = _places_in(r, stored)
+    if edited != stored and _places_in(r, edited) != places:
+        refuse(DEPENDS)
+    if not places and NO_DEEP_PATHS_NOTE not in s.notes:
+        refuse(UNMATCHED)
+    return len(places) > 0
 
 
 # Works on copies of the documents, so that an error in any triple changes nothing.
@@ -549,10 +593,10 @@ cdef int _mset(Session s, Request r) except -1:
             drafts[name] = None
             is_portable &= expiries[name] == EXPIRY_NONE
             continue
+        if _is_followed(r) and not _check_followed_triple(s, r):
+            continue
         _select(r, UPSERT)
         _choose_targets(r, False)
-        if _is_followed(r):
-            _check_followed_triple(r, name in copies)
         is_portable &= r.path.is_portable and r.path.count > 0
         _upsert(r, False)
         if _plan(s, r):

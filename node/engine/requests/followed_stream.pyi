@@ -6,6 +6,7 @@ from node.engine.requests.session import Session
 
 REDISJSON_NOTE: str
 NO_JSON_NOTE: str
+NO_DEEP_PATHS_NOTE: str
 
 class CannotFollow(Exception): ...
 
@@ -57,5 +58,5 @@ class StreamFilter:
     def take(self) -> bytes:
         """The commands up to `offset`. All of them must go to the same session."""
 
-def applying_session(engine: Engine, *, has_redisjson: bool = False) -> Session:
+def applying_session(engine: Engine, *, redisjson_version: int = 0) -> Session:
     """A session that applies and replicates whole units. After a failure it is `closing`."""

@@ -44,9 +44,11 @@ cdef enum:
     SLOT_BITS_BYTES = 2048
     KEPT_BUFFER_BYTES = 1048576  # a larger buffer is freed once it is empty
     UNIT_BYTES_MAX = 1073741824
+    DEEP_PATHS_VERSION = 81100  # RedisJSON got json-auto-create-deep-paths with the previews of 8.12
 
 REDISJSON_NOTE = "redisjson"  # in Session.notes: the source's JSON writes have RedisJSON's meaning
 NO_JSON_NOTE = "no json"  # there too: they have that meaning, but our log and our replicas would get them untranslated
+NO_DEEP_PATHS_NOTE = "no deep paths"  # there too: that RedisJSON cannot create the missing parents of a path
 
 
 class CannotFollow(Exception):
@@ -418,10 +420,14 @@ cdef class _Followed(Applied):
         return Applied.broke(self, call, error)
 
 
-def applying_session(Engine engine not None, *, bint has_redisjson=False):
+def applying_session(Engine engine not None, *, int64_t redisjson_version=0):
     cdef Session session = Session(engine, address="followed source")
     cdef _Followed followed = _Followed(0)
-    followed._has_redisjson = has_redisjson
-    session.applied, session.notes = followed, {REDISJSON_NOTE: True} if has_redisjson else None
+    followed._has_redisjson = redisjson_version > 0
+    session.applied = followed
+    session.notes = {REDISJSON_NOTE: True} if followed._has_redisjson else None
+    if 0 < redisjson_version < DEEP_PATHS_VERSION:
+        session.notes[NO_DEEP_PATHS_NOTE] = True
+
     make_source(session)
     return session

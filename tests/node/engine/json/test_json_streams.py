@@ -130,6 +130,8 @@ def test_the_effects_of_several_matches_give_the_same_document(ours: Ours, write
         "JSON.SET k $ [1]; JSON.DEL k $[0]",
         "JSON.DEL k",
         'JSON.SET k $ {"a":[1]}; JSON.ARRTRIM k a 0 9; JSON.MERGE k $ {}; JSON.MSET k a[0] 2 k b 3 k a[0] 4',
+        'JSON.SET k $ {"n":1,"a":[{"x":1},{"x":2}]}; JSON.MSET k n 100 k $.a[*].x 3 k $.a[-1].y 4 k $..x 5',
+        'JSON.SET k $ {"n":1,"a":[{"x":1},{"x":2}]}; JSON.MSET k n 100 k $.a[?(@.x==2)].x 3 k a[-1] 4',
     ],
 )
 def test_a_followed_redisjson_means_what_a_client_does(ours: Ours, lines: str) -> None:
@@ -140,7 +142,10 @@ def test_a_followed_redisjson_means_what_a_client_does(ours: Ours, lines: str) -
     follower = Ours()
     follower.engine.effects.activate()
     offset = follower.engine.effects.offset
-    applying_session(follower.engine, has_redisjson=True).feed(requests(lines))
+    source = applying_session(follower.engine, redisjson_version=81200)
+    source.feed(requests(lines))
+    assert not source.applied_failure
+
     replica = replica_of(follower.engine.effects.read(offset, 1 << 20))
     assert state_of(follower) == state_of(replica) == state_of(ours)
 
@@ -155,14 +160,36 @@ def test_a_followed_redisjson_means_what_a_client_does(ours: Ours, lines: str) -
         *("NUMINCRBY k $.a[0,0] 1", "DEL k $.a[0,0]", "ARRPOP k $['a','a']", "ARRTRIM k $['a','a'] 1 1"),
         # The source has skipped the second triple.
         *("MSET k $.x {} k $.x.y 1", "MSET k $.x 1 k $.x 2"),
+        # The source has selected other elements.
+        *("MSET k $.a[0] 2 k $.a[?(@==2)] 3", "MSET k $.a [1,2,3] k $.a[-1] 4"),
     ],
 )
 def test_a_follower_notices_a_write_that_had_another_effect_at_redisjson(write: str) -> None:
     follower, document = Ours(), '{"n":1,"a":[1,2]}'
-    source = applying_session(follower.engine, has_redisjson=True)
+    source = applying_session(follower.engine, redisjson_version=81200)
     source.feed(requests(f"JSON.SET k $ {document}; JSON.{write}"))
     assert f"refuses the command 'json.{write.split(maxsplit=1)[0].lower()}'" in source.applied_failure
     assert ask(follower, "JSON.GET k") == document
+
+
+@pytest.mark.parametrize(
+    ("write", "document"),
+    [("k $.x.y 1", '{"n":1}'), ("k $.x.y 1 k $.n 2", '{"n":2}'), ("k $.n 2 k $.x.y 1", '{"n":2}')],
+)
+def test_a_follower_skips_the_triples_that_an_older_redisjson_skips(write: str, document: str) -> None:
+    follower = Ours()
+    follower.engine.effects.activate()
+    offset = follower.engine.effects.offset
+    source = applying_session(follower.engine, redisjson_version=80800)
+    source.feed(requests(f'JSON.SET k $ {{"n":1}}; JSON.MSET {write}'))
+    assert not source.applied_failure
+
+    replica = replica_of(follower.engine.effects.read(offset, 1 << 20))
+    assert ask(follower, "JSON.GET k") == ask(replica, "JSON.GET k") == document
+
+    # The source adds `x`, although `n` was no object when it selected the path.
+    source.feed(requests("JSON.MSET k $.n {} k $.n.x 1"))
+    assert "depends on an earlier triple" in source.applied_failure
 
 
 def test_the_log_of_redis_loads_past_such_writes(ours: Ours) -> None:
