@@ -103,6 +103,7 @@ class Group:
         launcher_version: the Grapevine version of its launcher; '' if unknown.
         updating: processes of another version restart now, not only in the maintenance window.
         echoed: fields of requests that are only reported back (operations/fields.py).
+        aws_defaults: only 0.13 reads it. Without it, a return to that release changes the eviction policy.
         token_optional: its first token came by ROTATE, so clients need none until SET.
         names: of cache clusters that were named by the user, by address.
         joining: names of replicas that are to be added. departing: addresses of those to be removed.
@@ -160,6 +161,7 @@ class Group:
     updating: bool = False
     status: Status = "creating"
     echoed: dict[str, Any] = field(default_factory=dict)
+    aws_defaults: bool = True
     durability: str = ""
     token_optional: bool = False
     names: dict[str, str] = field(default_factory=dict)
