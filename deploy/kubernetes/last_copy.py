@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import logging
 import math
+import shutil
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,11 +28,12 @@ import trio
 from client.inspection.member_health import has_link
 from deploy.kubernetes.events import Record
 from deploy.kubernetes.removal import Removal
+from deploy.kubernetes.snapshot_room import snapshot_bytes_max
 from deploy.kubernetes.stateful_set import StatefulSet
 from deploy.operations.stopping import saves_at_stop, saves_data
 from node.cluster.member_node import ClusterNode
 from node.lifecycle.graceful_shutdown import hand_over
-from node.persistence.outdated_snapshot import aside_path
+from node.persistence.outdated_snapshot import aside_path, obey_mark
 from node.server import Node
 
 log = logging.getLogger("grapevine.pod")
@@ -160,6 +162,7 @@ class LastCopy:
         self._is_saving = True
         try:
             async with self._files_lock:
+                await trio.to_thread.run_sync(self._make_room)
                 await trio.to_thread.run_sync(self._mark)
         except OSError as error:
             log.error("cannot write %s, so the data is lost: %s", self._marker, error.strerror)
@@ -179,6 +182,16 @@ class LastCopy:
             is_served = self._has_live_primary() and self._has_primary()
             return not (is_served or self._is_safe())
         return any(each.won and each.new_epoch > self._safe_epoch for each in election.failover_records)
+
+    def _make_room(self) -> None:
+        """Rules that a higher `maxmemory` has ended leave a file, which the next start would not load."""
+        node, path = self._node, self._node.persistence.path
+        try:
+            if shutil.disk_usage(path.parent).free < snapshot_bytes_max(node.config):
+                obey_mark(node.files, path, has_rules=False)
+                node.files.remove(aside_path(path))
+        except OSError as error:  # the new snapshot may fit anyway
+            log.error("cannot delete the outdated %s: %s", path, error.strerror)
 
     def _mark(self) -> None:
         self._marker.touch()

@@ -67,7 +67,7 @@ class SnapshotRoom:
     def _follow_sizes(self) -> None:
         """Only a greater need ends the saves. A disk that others have filled is a failure, as in Redis."""
         before_bytes = self._needed_bytes
-        self._needed_bytes = COPIES * self._snapshot_bytes_max() * (2 if self._has_log else 1)
+        self._needed_bytes = COPIES * snapshot_bytes_max(self._config) * (2 if self._has_log else 1)
         if self._needed_bytes > before_bytes or not self._has_room:
             self._decide(self._room_bytes())
 
@@ -76,13 +76,6 @@ class SnapshotRoom:
         if has_room != self._has_room and self._config.held("save").source != "local":
             self._has_room = has_room
             self._config.reconfigure("save", DEFAULT_SAVE_RULES if has_room else "")
-
-    def _snapshot_bytes_max(self) -> int:
-        config = self._config
-        data_bytes = config.integer("maxmemory") or _memory_bytes()
-        if config.text("tiering-dir"):
-            data_bytes += config.integer("tiering-max-bytes")
-        return data_bytes * (COMPRESSION_FACTOR_MAX if config.flag("value-compression") else 1)
 
     def _room_bytes(self) -> int:
         """The free space, and that of the files which new ones replace."""
@@ -93,6 +86,14 @@ class SnapshotRoom:
 
         existing = next(each for each in (directory, *directory.absolute().parents) if each.is_dir())
         return shutil.disk_usage(existing).free + sum(map(_size_bytes, paths))
+
+
+def snapshot_bytes_max(config: Config) -> int:
+    """The size of a full node's snapshot."""
+    data_bytes = config.integer("maxmemory") or _memory_bytes()
+    if config.text("tiering-dir"):
+        data_bytes += config.integer("tiering-max-bytes")
+    return data_bytes * (COMPRESSION_FACTOR_MAX if config.flag("value-compression") else 1)
 
 
 def _size_bytes(path: Path) -> int:

@@ -115,6 +115,25 @@ def test_the_snapshot_outlasts_a_crash_and_a_stop_before_the_shard_is_back(tmp_p
         assert pods.call(pods.primary(), "GET", "key") == b"value"
 
 
+@pytest.mark.extended
+def test_the_file_of_rules_that_more_memory_has_ended_makes_room_for_the_last_copy(tmp_path):
+    with LoopbackPods(tmp_path, 0, "maxmemory=20mb") as pods:
+        pods.start(0)
+        assert pods.call(pods.primary(), "SAVE")
+        assert pods.call(0, "CONFIG SET", *NO_ROOM.split("="))
+        assert pods.call(0, "SET", "key", "value")
+        pods.wait(lambda: list(tmp_path.glob("0/dump.rdb.unkept-*")), "the file is marked")
+
+        pods.processes[0].terminate()
+        assert pods.processes[0].wait(60) == 0
+        assert "is from before save was turned off" in pods.log()
+        assert [each.name for each in tmp_path.glob("0/dump.rdb*")] == ["dump.rdb"]
+
+        pods.settings = (NO_ROOM,)
+        pods.start(0)
+        assert pods.call(pods.primary(), "GET", "key") == b"value"
+
+
 class World:
     """The member `a` of the shard `s`, its node, the Kubernetes API and DNS. Each case changes attributes."""
 
