@@ -338,6 +338,7 @@ class Election:
     _attempts: int = 0  # our proposals in this election; the backoff grows with them
     _verdict: Verdict = "yes"  # of the pre-vote
     _returned_ms: int = 0  # when `returning` began
+    _is_wait_over: bool = False  # we were given the shard after a wait for its unreachable copies
     _called_off: FailoverRecord | None = None  # the last cancelled election since the link was up
     _record: FailoverRecord | None = None  # of the election under way
     _ended: list[FailoverRecord] = field(default_factory=list)  # for `take_ended`
@@ -706,6 +707,8 @@ class Election:
         self.shard = event.shard
         self.copy.recall()
         self._returned_ms = event.now_ms
+        is_new_primary = before.id == event.shard.id and before.primary != self.member_id
+        self._is_wait_over = is_new_primary and event.shard.fallback[:1] == (event.shard.epoch,)
         self._attempts = 0
 
         me = self._topology.members.get(self.member_id)
@@ -833,7 +836,8 @@ class Election:
         has_keys = bool(successor_id) or (self.copy.has_data and self.copy.has_keys())
         is_in_memory = bool(successor_id) and members[successor_id].offset >= 0
         is_recent = is_in_memory or (self.copy.has_data and not self.copy.may_be_old(self.shard))
-        usable = self.slotless or (has_keys and is_recent and (set_has_data or not self.shard.quorum))
+        may_go_on = has_keys and (is_recent or self._is_wait_over)
+        usable = self.slotless or (may_go_on and (set_has_data or not self.shard.quorum))
         awaited = self._awaited(unheard, event.now_ms, usable=usable)
         self.why_not = f"no current data, and {', '.join(awaited)} may have it" if late and awaited else ""
         if self.why_not and (reachable := [other for other in awaited if other in barred]):

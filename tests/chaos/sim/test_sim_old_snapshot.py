@@ -102,3 +102,16 @@ def test_only_the_snapshot_of_the_last_orderly_stop_needs_no_wait(monkeypatch):
     shard.crash(shard.primary)
     assert shard.served(LATE_MS) is None
     assert shard.served(MISSING_COPY_TIMEOUT_MS) == b"new"
+
+
+def test_the_replica_with_the_later_snapshot_does_not_repeat_its_primarys_wait(monkeypatch):
+    shard = Shard(monkeypatch, replicas=2)
+    later, gone = shard.replicas
+    process_of(later).node.persistence.save_beside()
+    shard.within(500)
+
+    shard.cluster.kill(gone)
+    shard.crash(later)
+    shard.crash(shard.primary)
+    assert shard.served(LATE_MS) is None
+    assert shard.served(8_000) == b"new"
