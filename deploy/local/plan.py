@@ -451,6 +451,8 @@ def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
 
     if process.kind == "node" and plan.kind is not ClusterKind.MEMCACHED:
         words += ["--set", "replication-group=yes"] if plan.plain else ["--cluster"]
+    if process.kind == "node" and plan.kind.is_memcached:
+        words += ["--engine", MEMCACHED]
     for setting in _role_settings(plan, process):
         words += ["--set", setting]
 

@@ -48,7 +48,7 @@ def process_words(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
             words += ["--set", f"gossip-key-file={bus_key_file(plan.directory).absolute()}"]
         if config.text("requirepass") and not config.text("masterauth"):  # they lack a login of their own
             words += ["--set", f"masterauth={config.text('requirepass')}"]
-        if plan.kind.is_memcached:
+        if is_router and plan.kind.is_memcached:  # it has no --engine, and must agree with its nodes
             for name in MEMCACHED_DEFAULTS:
                 words += ["--set", f"{name}={config.text(name)}"]
         bind = config.text("bind")

@@ -105,7 +105,8 @@ class StoredData:
     def starts_empty(self) -> bool:
         """Whether the node ignores a snapshot file, because memcached's clients count on an empty start."""
         config = self._config
-        return config.is_memcached and not (config.text("save") or config.flag("appendonly"))
+        saves = config.text("save") or "save" in config.text("shutdown-on-sigterm").split()
+        return config.is_memcached and not (saves or config.flag("appendonly"))
 
     def progress_fields(self) -> list[tuple[str, object]]:
         """The fields that INFO has only while data is loaded."""

@@ -199,3 +199,19 @@ def test_a_full_cache_evicts_items_that_never_expire(tmp_path: Path, shape: str)
         assert all(cache.set(f"item:{number}", bytes(10_000)) for number in range(800))
         assert cache.stats()[b"evictions"] > 100
         cache.close()
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("settings", "found"), [((), None), (("--set", "shutdown-on-sigterm=save"), b"old")])
+def test_a_snapshot_returns_only_if_the_cache_saves(tmp_path: Path, settings, found) -> None:
+    port = free_ports(1).start
+    options = ("--engine", "memcached", "--nodes", "1", "--port", str(port), *settings)
+    with launched(tmp_path, *options), redis.Redis(port=port + BUS_OFFSET) as node:
+        assert node.set("price", "old")
+        assert node.save()
+        assert grapevine("down", "--yes", "--dir", str(tmp_path)).returncode == 0
+        assert list(tmp_path.glob("*/dump.rdb"))
+
+        assert grapevine("up", "--detach", "--dir", str(tmp_path)).returncode == 0
+        assert node.get("price") == found
+        assert node.config_get("maxmemory-policy") == {"maxmemory-policy": "allkeys-s3fifo"}
