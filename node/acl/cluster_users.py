@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from node.acl.users import Users
 
 _NAME_CHARACTERS_MAX: Final = 100
+_DELETIONS_MAX: Final = 4_096  # in one command: each takes a vote, also that of an unknown name
 _RULES_BYTES_MAX: Final = VALUE_BYTES_MAX - 512  # leaves room for the name
 CONFIRM_S: Final = 2.0  # then the ports open anyway: an operator must be able to reach a member that is alone
 RETRY_S: Final = 0.25
@@ -281,6 +282,8 @@ class ClusterUsers:
         """
         if DEFAULT in names:
             raise ChangeRefused(NO_DEFAULT)
+        if len(set(names)) > _DELETIONS_MAX:
+            raise ChangeRefused(f"ACL DELUSER takes at most {_DELETIONS_MAX} users in a cluster: split it")
         if MEMBER_USER in names:
             self._check_member_user(None)
             await self._ask_members(MEMBER_USER, "")

@@ -31,6 +31,15 @@ def names(port: int, password: str) -> set[str]:
         return set(client.acl_users()) - {MEMBER_USER}
 
 
+def test_a_deletion_of_too_many_users_is_refused_before_its_first_vote(guarded: Group) -> None:
+    password = (guarded.directory / "password").read_text().strip()
+    with guarded.client(guarded.primary, password=password) as admin:
+        admin.acl_setuser("stays")
+        with pytest.raises(redis.ResponseError, match="at most 4096 users"):
+            admin.acl_deluser("stays", *map(str, range(4096)))
+        assert admin.acl_deluser("stays") == 1
+
+
 def test_users_are_the_same_at_all_members(tmp_path: Path) -> None:
     first = free_ports(4).start
     nodes, router, later = [first, first + 1], first + 2, first + 3
