@@ -53,7 +53,7 @@ def cluster(at=0, last_slot=8191, **changes):
 
 async def scripted(nursery, *replies):
     remaining = iter(replies)
-    return await start_scripted(nursery, lambda _: next(remaining))
+    return await start_scripted(nursery, lambda line: "OK" if line.startswith("HELLO") else next(remaining))
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,10 @@ class Client:
                 if len(replies) >= count:
                     return replies
 
+    async def hear_to_end(self) -> bytes:
+        with trio.fail_after(20):
+            return b"".join([data async for data in self._stream])
+
     async def ask(self, *words: str) -> bytes:
         await self.send(*words)
         return (await self.hear())[0]
@@ -405,7 +409,7 @@ async def test_a_reply_ends_at_the_output_limit_and_the_writes_stay(served: Serv
     served.ours.engine.effects.activate()
     before = served.ours.engine.effects.offset
     await one.send("EVAL", "redis.call('SET', 'a', 1) " + SHARED + "return t", "0")
-    assert b"client-output-buffer-limit" in (await one.hear())[0]
+    assert await one.hear_to_end() == b""  # an error would say that the write has not run
     assert await other.ask("GET", "a") == b"$1\r\n1\r\n"
     assert served.ours.engine.effects.can_continue_from(before)
 

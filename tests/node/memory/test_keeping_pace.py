@@ -26,7 +26,8 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(scope="module")
 def ports():
     memcached_port = free_port()
-    with NodeServer(f"--set=maxmemory={LIMIT}", f"--set=memcached-port={memcached_port}") as server:
+    settings = (f"maxmemory={LIMIT}", "maxmemory-policy=allkeys-s3fifo", f"memcached-port={memcached_port}")
+    with NodeServer(*(f"--set={each}" for each in settings)) as server:
         yield server.port, memcached_port
 
 
