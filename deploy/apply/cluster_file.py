@@ -283,7 +283,8 @@ def _check_source_port(port: int, app_port: int, files: Mapping[str, bytes]) -> 
     """After the switch, the router of the source's host must listen where the source did."""
     ports = [app_port]
     if files:
-        ports = [int(each) for each in re.findall(rb"(?m)^(?:tls-)?port (\d+)$", files[APP_CONFIG])]
+        lines = Config.load(None, piped=files[APP_CONFIG].decode(errors="surrogateescape"))
+        ports = [lines.integer("port"), lines.integer("tls-port")]
     if port not in ports:
         raise PlanError(
             f"source has port {port}, at which its host's router would not listen: add app-port = {port}, or"

@@ -319,3 +319,14 @@ def test_a_conversion_keeps_the_only_copy_of_an_applications_certificate():
     assert FILE.read_text().endswith("[parameters]\n")
     write_hosts(read_cluster_file(FILE), PLACE)
     assert files_of(PLACE / "10.0.0.4") == before
+
+
+def test_an_app_config_without_a_port_line_has_the_port_of_redis():
+    Path("redis.conf").write_text("unixsocket /run/redis/redis.sock\n")
+    keys = {"drop_in": True, "router_port": 6380, "app_hosts": ["10.0.0.4"]}
+    keys["app_config"] = {"10.0.0.4": "redis.conf"}
+
+    write(**keys, source="redis://10.0.0.4:6379")
+    assert config_of(4, "app").integer("port") == 6379
+    with pytest.raises(PlanError, match="source has port 6390"):
+        write(**keys, source="redis://10.0.0.4:6390")
