@@ -16,7 +16,7 @@ PROGRAM = "/opt/grapevine/bin/grapevine"
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
-@pytest.mark.parametrize("name", ["grapevine@", "grapevine-router@", "grapevine-drop-in"])
+@pytest.mark.parametrize("name", ["grapevine@", "grapevine-router@", "grapevine-drop-in", "grapevine-node"])
 def test_systemd_understands_the_unit(tmp_path: Path, name: str) -> None:
     text = (DEPLOY / f"{name}.service").read_text()
     assert PROGRAM in text

@@ -3,6 +3,7 @@
 # The root is an overlay of the host's, so all changes go to DISK. systemd sees only the units of the test, and
 # cannot write to /proc/sys or /sys.
 #   PYTHON_HOME=DIR SSH_FILES=DIR boot.sh DISK [STAND-IN]
+# Each link in DISK/shared names a directory of the host, which the machine gets in /opt.
 set -eu
 disk=$1
 root=$disk/root
@@ -23,6 +24,11 @@ ln -s pts/ptmx dev/ptmx
 # The tests' Python, in a place that the units can see.
 mkdir -p usr/local/python
 mount --bind -o ro "$PYTHON_HOME" usr/local/python
+for link in "$disk"/shared/*; do
+    [ -L "$link" ] || continue
+    mkdir -p "opt/${link##*/}"
+    mount --bind -o ro "$link" "opt/${link##*/}"
+done
 
 if [ ! -e test-units ]; then
     rm -rf etc/systemd/system etc/machine-id

@@ -26,8 +26,9 @@ ROOT = HERE.parents[1]
 NOT_PACKED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "tests", "docs", "*.egg-info")
 PYTHON_FOLDER = "/usr/local/python/bin"  # on a machine; see boot.sh
 REDIS_UNIT = Path("/lib/systemd/system/redis-server.service")
-# The unit lets Redis load libraries only from /usr/lib, and a newer GCC brings its own libatomic.
-COPY_REDIS_UNIT = f"sed /ExecPaths=/d {REDIS_UNIT} >/etc/systemd/system/{REDIS_UNIT.name}"
+# /test-units has the packages' units. This one lets Redis load libraries only from /usr/lib, and a newer GCC
+# brings its own libatomic.
+COPY_REDIS_UNIT = f"sed /ExecPaths=/d {REDIS_UNIT} >/test-units/{REDIS_UNIT.name}"
 # pip finds the dependencies in /wheels.
 SSHD_CONFIG = f"""
 HostKey /run/ssh/host
@@ -67,9 +68,13 @@ def ssh_program(place):
 
 
 class Machine:
-    """10.0.0.NUMBER, in that network namespace. Its disk is below `place`."""
+    """10.0.0.NUMBER, in that network namespace. Its disk is below `place`.
 
-    def __init__(self, number, place, wheels):
+    `shared`: directories of this host, by their names in the machine's /opt. It cannot change them.
+    """
+
+    def __init__(self, number, place, wheels, shared=None):
+        self._shared = shared or {}
         self.number, self.address = number, f"10.0.0.{number}"
         self._place, self._wheels = place, wheels
         self._disk = place / self.address
@@ -98,6 +103,9 @@ class Machine:
                 ["mount", "-t", "tmpfs", "-o", "mode=755,size=1g", "tmpfs", self._disk], check=True
             )
             shutil.copytree(self._wheels, self._disk / "upper/wheels")
+            (self._disk / "shared").mkdir()
+            for folder, target in self._shared.items():
+                (self._disk / "shared" / folder).symlink_to(target)
         unshare = "unshare --mount --pid --cgroup --ipc --uts --fork --kill-child"
         words = [
             "env",

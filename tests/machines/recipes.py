@@ -7,7 +7,8 @@ from pathlib import Path
 PAGES = Path(__file__).parents[2] / "docs/operate"
 _HEADING_OR_BLOCK = re.compile(r"^#+ ([^\n]*)$|^( *)```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 _COMMAND = re.compile(
-    r"^(\$ )?(grapevine|runuser|redis-cli|aws|docker|kubectl|helm|make|cp|CLUSTER)\b|\| kubectl", re.MULTILINE
+    r"^(\$ )?(grapevine|runuser|redis-cli|aws|docker|kubectl|helm|make|cp|ln|systemctl|CLUSTER)\b|\| kubectl",
+    re.MULTILINE,
 )
 
 

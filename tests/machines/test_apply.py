@@ -102,8 +102,7 @@ def test_from_one_redis_to_a_larger_cluster(site):
         station.run(*blocks("three-machines", "Copy"))
         station.run(*blocks("three-machines", "Switch", {"--switch": "--switch --yes"}))
         check()
-        left = on_old_host(station, "redis-cli -n 3 dbsize; systemctl is-enabled redis-server || true")
-        assert left.split() == ["30000", "disabled"]
+        assert on_old_host(station, "redis-cli -n 3 dbsize; pgrep --uid redis || true") == "30000\n"
         assert is_settled(station)
 
         station.describe(shards=2)
@@ -148,7 +147,7 @@ def test_it_is_killed_at_each_step(site):
         # The old host finishes the switch alone.
         station.kill_when(f"{APPLY} --switch", partial(hosts[4].runs, "provision.sh install"))
         station.kill_when(f"{APPLY} --switch", partial(hosts[4].runs, "deploy.apply.source_host"))
-        wait_until(lambda: not hosts[4].runs("redis-server"), within_s=60)
+        wait_until(lambda: not hosts[4].runs("bin/redis-server"), within_s=60)
         check()
         assert "nothing to do" in station.run(f"{APPLY} --switch")
         station.describe(source=None)
@@ -184,12 +183,11 @@ def test_it_is_killed_at_each_step(site):
 def test_from_a_drop_in_under_its_unit(site):
     station, hosts = site
     start_redis(station)
-    shutil.copy(ROOT / "deploy/grapevine-drop-in.service", hosts[4].root / "root")
+    shutil.copytree(ROOT / "deploy", hosts[4].root / "root/deploy")
     on_old_host(
         station,
         "python3.15 -m venv /opt/grapevine && /opt/grapevine/bin/pip install -q /wheels/dist/*\n"
-        "cp grapevine-drop-in.service /etc/systemd/system/\n"
-        "systemctl disable --now redis-server && systemctl enable --now grapevine-drop-in",
+        + "".join(blocks("systemd", "The drop-in")),
     )
     (station.home / "password").write_text(PASSWORD)
     station.describe(cluster_file("three-machines", "Copy"))
@@ -210,26 +208,17 @@ def test_from_a_drop_in_under_its_unit(site):
 
 @needs_units
 @needs_release
-def test_a_cluster_from_setup_of_the_last_release_is_upgraded(site, tmp_path):
+def test_a_cluster_of_the_last_release_is_upgraded(site, tmp_path):
     station, _ = site
     old_wheel = build_wheel(
         shutil.copytree(OLD.tree, tmp_path / "old", ignore=NOT_PACKED), tmp_path / "wheel"
     )
-    old = shlex.join(OLD.argv())
-    station.run(
-        f"mkdir -m 700 cluster && echo {PASSWORD} >cluster/password\n"
-        f"{old} setup --drop-in 10.0.0.1 10.0.0.2 --witness 10.0.0.3 --app-host 10.0.0.4 --nodes 1"
-        f" --set maxmemory=200mb --wheel {old_wheel}\n"
-        "for host in 10.0.0.{1..4}; do\n"
-        '    tar -cC cluster $host | ssh $host "tar -x && PYTHON=python3.15 sh $host/provision"\n'
-        "done\n"
-        f"REDISCLI_AUTH={PASSWORD} {old} scale --shards 1 --replicas 1 -u rediss://10.0.0.1:6379"
-        " --cacert cluster/tls/ca.crt"
-    )
+    (station.home / "password").write_text(PASSWORD)
+    station.describe(cluster_file("several-machines", "A router beside each application"))
+    station.describe(wheel=str(old_wheel), parameters={"maxmemory": "200mb"})
+    station.run(shlex.join(OLD.argv("apply", "cluster.toml", "--yes")))
 
     with applications(station) as check:
-        assert "wrote cluster.toml" in station.run(APPLY)
-        assert "name the wheel" in station.run(APPLY, check=False)
         station.describe(wheel="dist/*.whl")
         upgraded = station.run(APPLY)
         check()

@@ -9,7 +9,6 @@ ELSEWHERE = {
     ("backup", "One file for Redis"): "tests/cluster/test_redis_file.py runs both commands",
     ("elasticache-api", "In Kubernetes"): "tests/kubernetes takes the same steps with its own names",
     ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
-    ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
     ("chaos", "Fault injection"): "it takes over ten minutes; tests/chaos runs short rounds",
     ("chaos", "Hiccups, beside Valkey"): "it takes ten minutes; tests/chaos runs a short round",
     ("compression", "See whether it pays"): "tests/cluster/test_compression.py runs `advise`",
@@ -25,7 +24,9 @@ ELSEWHERE = {
     ("monitoring", "Status"): "a synopsis",
     ("one-machine", "A cluster"): "a synopsis",
     ("one-machine", "Single processes"): "a synopsis",
+    ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
     ("rate-limits", "Rate limits"): "tests/cluster/test_top.py runs both commands",
+    ("systemd", "Install"): "it compiles the engine; test_apply.py installs a wheel in the same way",
     ("top", "Closing connections"): "tests/cluster/test_top.py runs it from the page",
     (
         "troubleshooting",
