@@ -262,11 +262,13 @@ def measure(directory: Path, keys: int = KEYS) -> dict[str, object]:
         each.mkdir(parents=True)
 
     try:
+        of_redis = _redis_steps(theirs, keys, dump)
+        dump_bytes = dump.stat().st_size  # the drop-in renames it
         return {
             "keys": keys,
-            "redis": _redis_steps(theirs, keys, dump),
+            "redis": of_redis,
             "grapevine": _drop_in_steps(directory, keys, dump),
-            "dump_bytes": dump.stat().st_size,
+            "dump_bytes": dump_bytes,
         }
     finally:
         shutil.rmtree(directory)

@@ -108,8 +108,10 @@ from node.network.client_ports import ClientPorts
 from node.network.endpoints import member_address
 from node.network.listeners import addresses_for_members, member_bind
 from node.network.member_tls import MemberTls, watch_tls_files
+from node.persistence.after_drop_in import check_after_drop_in
 from node.persistence.file_keys import watch_file_keys
 from node.persistence.manager import Persistence
+from node.persistence.redis_files import RedisFiles
 from node.persistence.sealed_files import SealedFiles
 from node.recorders.audit_log import AuditLog
 from node.replication import quota, report
@@ -488,10 +490,12 @@ class Node:
         if service is not None:
             self._apply_saved_settings(service)
         else:
+            check_after_drop_in(RedisFiles.of(self.config), self.files)
             self.namespaces.read_file()
 
         self._spool.remove_leftovers()
         log_is_switched = self.settings is not None and self.settings.applied.decides("appendonly")
+        log_is_switched |= self.config.flag("router-hide-cluster")  # by an edit of a drop-in's redis.conf
         found = await self.persistence.stored.find(log_is_switched=log_is_switched)
 
         replica_of = None

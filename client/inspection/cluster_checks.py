@@ -20,7 +20,6 @@ from client.inspection.crossslot import (
     recent_refusal,
 )
 from client.inspection.databases import crowded_databases, databases_of, held_by, layout_of
-from client.inspection.dump import dump_warnings
 from client.inspection.finding import Finding
 from client.inspection.member_health import (
     CERTIFICATE_FIELDS,
@@ -33,6 +32,7 @@ from client.inspection.member_health import (
 from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView, Views
 from client.inspection.placement import MACHINE, failure_domains, shared_domains
+from client.inspection.stray_data import stray_data_warnings
 from client.resp import as_bytes
 from client.settings import has_settings
 from client.text import many, plain
@@ -80,7 +80,7 @@ def check_cluster(members: Views) -> list[Finding]:
         *_throttled_writes(views),
         *_waiting_users(views),
         *(each for view in views for each in (*_backups(view), *_certificates(view), *_crossslot(view))),
-        *dump_warnings(views),
+        *stray_data_warnings(views),
     ]
 
 

@@ -42,13 +42,17 @@ def check_key_count(part: SnapshotFile, keys: int) -> None:
 
 
 def read_aux(part: SnapshotFile) -> Aux:
-    """The aux fields before the first key. The rest of the file is not checked."""
+    return read_head(part).aux
+
+
+def read_head(part: SnapshotFile) -> Decoder:
+    """Reads the aux fields, and at least the first key. The rest of the file is not checked."""
     decoder = Decoder(Keyspace(databases=DATABASES_MAX), keep_expired=True, slots=())
     with closing(decode(part, decoder)) as steps:
         for _ in steps:
             if decoder.other_count:
                 break
-    return decoder.aux
+    return decoder
 
 
 def exported(part: SnapshotFile) -> Iterator[bytes]:

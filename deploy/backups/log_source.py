@@ -37,6 +37,7 @@ from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.files.log_scan import LogScan
 from node.memory.guests import is_guest
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
+from node.persistence.redis_files import is_manifest
 from node.slot_databases import LOG_HEAD_BYTES, databases_in_head
 from node.snapshots.disk import FreshFile
 
@@ -72,7 +73,7 @@ def open_source(
     Raises:
         Failed: there is no backup, or a log cannot be loaded.
     """
-    logs = [path for path in paths if isinstance(path, Path) and any(path.glob("*.manifest"))]
+    logs = [path for path in paths if isinstance(path, Path) and _manifests_at(path)]
     if until_s is not None and (not logs or len(logs) < len(paths)):
         raise Failed("--until needs a log (appendonlydir): a snapshot holds only one point in time")
     files = files_with(key_file)
@@ -107,13 +108,23 @@ def open_source(
             shutil.rmtree(made, ignore_errors=True)
 
 
+def _manifests_at(path: Path) -> list[Path]:
+    return [path] if is_manifest(path) and path.is_file() else sorted(path.glob("*.manifest"))
+
+
 def copy_log(source: Path, target: Path, until_s: int | None, files: Files) -> str:
     """Copies a log up to the time `until_s`. Returns the common prefix of its file names.
 
+    Args:
+        source: its directory, or its manifest.
     Raises:
         Failed: the log is damaged, or has no timestamp at or before `until_s`.
     """
-    path = next(iter(sorted(source.glob("*.manifest"))))
+    path, *others = _manifests_at(source)
+    if others:
+        raise Failed(f"{source} has the logs of several servers: name one by its manifest, such as {path}")
+
+    source = path.parent
     try:
         manifest = LogManifest.read(files, path) or LogManifest()
     except BadLogManifest as error:

@@ -54,7 +54,7 @@ WRITE_MS: Final = 60_000
 POLL_INTERVAL_S: Final = 0.2
 SYNC_S: Final = 60.0  # time for the replicas to sync, plus one second per SYNC_BYTES
 SYNC_BYTES: Final = 10_000_000
-FAILURES_MAX: Final = 3  # in a row, to write the data. By then a drop-in's dump has given way
+FAILURES_MAX: Final = 3  # in a row, to write the data
 USERS_SINCE: Final = (0, 9)  # older backups have neither users nor settings
 RETRY: Final = "run it again with --replace"
 
@@ -366,7 +366,7 @@ async def _open(members: Members, reporter: Reporter, options: Sequence[str]) ->
             check_slots(primaries)
         except NotYet as error:
             close_all(primaries)
-            if isinstance(error, Occupied):  # a large drop-in writes its dump for minutes
+            if isinstance(error, Occupied):  # a large backup takes minutes
                 began = trio.current_time()
             elif trio.current_time() - began > TRY_FOR_S:
                 raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None

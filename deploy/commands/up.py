@@ -6,8 +6,9 @@ import argparse
 import shlex
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from deploy.access_options import port
 from deploy.commands.backup_options import location
@@ -15,6 +16,13 @@ from deploy.commands.common_options import DIRECTORY, BadOptions, whole_number
 
 if TYPE_CHECKING:
     from deploy.commands.plain_screen import PlainScreen
+
+DUMP_OPTIONS: Final = ("--keep-dump-path", "--no-keep-dump-path", "--dump", "--no-dump")  # of 0.13
+NO_DUMP: Final = (
+    "a drop-in keeps its data below --dir, and writes no dump for Redis. To keep the cluster, leave the"
+    " option out, and let your backup job run grapevine backup --to FILE.rdb. To keep the job and Redis's"
+    " files, run grapevine node redis.conf instead. CHANGELOG.md has the steps"
+)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -39,17 +47,10 @@ def _add_drop_in(group: argparse._ArgumentGroup) -> None:
         help="replace one Redis: any client works at port 6379, with Redis's defaults for snapshots and"
         " eviction. Starts with one shard, and with the data that redis-server would load",
     )  # fmt: skip
-    group.add_argument(
-        "--keep-dump-path", action=argparse.BooleanOptionalAction,
-        help="a drop-in saves its dump where Redis did, so that backup jobs go on working. Redis's file is"
-        " kept as NAME.before-grapevine (default: as at the last start; at first yes, unless that Redis"
-        " still runs)",
-    )  # fmt: skip
-    group.add_argument(
-        "--dump", action=argparse.BooleanOptionalAction,
-        help="a drop-in writes a dump in Redis's form beside its nodes' files. --no-dump saves that space"
-        " (default: as at the last start, at first yes)",
-    )  # fmt: skip
+    for option in DUMP_OPTIONS:
+        group.add_argument(
+            option, action="store_const", const=option, dest="dump_option", help=argparse.SUPPRESS
+        )
 
 
 def _add_data(group: argparse._ArgumentGroup) -> None:
@@ -65,8 +66,9 @@ def _add_data(group: argparse._ArgumentGroup) -> None:
         help="set a parameter for all processes (docs/reference/parameters.md); kept for the next start",
     )  # fmt: skip
     group.add_argument(
-        "--dir", type=Path, default=DIRECTORY, metavar="DIR", dest="directory",
-        help="directory for the cluster's state and logs (default: %(default)s)",
+        "--dir", type=Path, metavar="DIR", dest="directory",
+        help=f"directory for the cluster's data, state and logs (default: {DIRECTORY}, or that of the drop-in"
+        " which has taken over this Redis)",
     )  # fmt: skip
     group.add_argument(
         "--restore", type=location, nargs="+", default=(), metavar="DIR",
@@ -194,15 +196,18 @@ def run(options: argparse.Namespace, screen: PlainScreen) -> int:
     from deploy.local.wanted_cluster import UpOptions
     from deploy.operations.starting import up
 
+    if options.dump_option:
+        raise BadOptions(f"{options.dump_option} is gone: {NO_DUMP}", 2)
     if options.file and options.config:
         raise BadOptions(f"give one configuration file, not both {options.file} and {options.config}", 2)
     options.config = options.config or options.file
+    said = _settings_in_file(options) if options.config else ()
+    options.directory = options.directory or _default_directory(options)
 
     how = f"grapevine down --dir {shlex.quote(str(options.directory))}" if options.detach else "Ctrl-C"
     screen.farewell = f"stop it  {how}"
     screen.directory = options.directory
 
-    said = _settings_in_file(options) if options.config else ()
     directory: Path = options.directory.absolute()
     mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
     typed = by_key([*options.settings, *mode])
@@ -223,13 +228,23 @@ def run(options: argparse.Namespace, screen: PlainScreen) -> int:
         host=options.host,
         fork=options.fork,
         drop_in=options.drop_in,
-        keeps_dump_path=options.keep_dump_path,
-        has_dump=options.dump,
         config_file=options.config,
         file_settings=tuple(each for each in said if key_of(each) not in typed),
         dry_run=options.dry_run,
     )  # fmt: skip
     return up(requested, screen, detach=options.detach)
+
+
+def _default_directory(options: argparse.Namespace) -> Path:
+    """The data of a drop-in follows from Redis's file alone, wherever the command runs."""
+    from client.errors import Failed
+    from deploy.drop_in.survey import marked_directory
+    from node.config.config import ConfigError
+
+    marked = None
+    with suppress(Failed, ConfigError):  # the start reports it
+        marked = marked_directory(options.config, tuple(options.settings)) if options.drop_in else None
+    return DIRECTORY if marked is None or marked == DIRECTORY.resolve() else marked
 
 
 def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:

@@ -24,6 +24,9 @@ class Companion:
     async def before_clients(self, cluster: Launched) -> None:
         """The nodes serve, and the routers have not started. Failed fails the start."""
 
+    def on_open(self, cluster: Launched) -> None:
+        """The data counts as the clients' now, and they are about to be admitted. Failed fails the start."""
+
     async def before_ready(self, cluster: Launched) -> None:
         """All processes serve, and the launcher is about to say so. Failed fails the start."""
 

@@ -5,7 +5,6 @@ It consists of ordinary settings and options, so nothing treats the running clus
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -109,39 +108,3 @@ def port_of_redis(config: Config) -> int:
     if not (port := config.integer("tls-port") or config.integer("port")):
         raise PlanError("port 0: the router needs a TCP port; choose one with --router-port")
     return port
-
-
-def files_of_redis(config: Config) -> list[Path]:
-    """The log and the snapshot of a Redis with this configuration, if we can see them. It loads the first."""
-    directory = Path(config.text("dir")).resolve()
-    log = directory / config.text("appenddirname")
-    snapshot = directory / config.text("dbfilename")
-    has_log = config.flag("appendonly") and os.path.lexists(log / f"{config.text('appendfilename')}.manifest")
-    return [log] * has_log + [snapshot] * (snapshot != directory and os.path.lexists(snapshot))
-
-
-def data_of_redis(config: Config) -> list[Path]:
-    """`files_of_redis` for a take-over, where an unreadable directory must not pass for an empty one.
-
-    Raises:
-        PlanError: a directory is missing or unreadable, or the log is a single file.
-    """
-    directory = Path(config.text("dir")).resolve()
-    log = directory / config.text("appenddirname")
-    for folder in (directory, *[log] * (config.flag("appendonly") and os.path.lexists(log))):
-        try:
-            os.listdir(f"{folder}/.")  # with the dot, it also needs the permission to enter
-        except OSError as error:
-            raise PlanError(
-                f"cannot look for Redis's data in {folder} ({error.strerror}): correct dir or its"
-                " permissions, or name the data with --restore"
-            ) from None
-
-    found = files_of_redis(config)
-    single = directory / config.text("appendfilename")
-    if config.flag("appendonly") and log not in found and single.exists():
-        raise PlanError(
-            f"{single} is the log of a Redis before version 7: let that server SAVE, and name its snapshot"
-            " with --restore"
-        )
-    return found

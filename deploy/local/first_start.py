@@ -54,6 +54,11 @@ def first_backup(directory: Path) -> str | None:
     return mark.read_bytes().decode(errors="replace") if mark.exists() else None
 
 
+def is_forming_anew(directory: Path, record: ClusterRecord) -> bool:
+    """Whether a start has called `set_states_aside`, and has not finished."""
+    return not record.formed and (directory / ANEW_FILE).exists()
+
+
 def set_states_aside(plan: ClusterPlan) -> None:
     """Makes all processes new members of a cluster that clients have used. Raises OSError."""
     if first_backup(plan.directory) is None:

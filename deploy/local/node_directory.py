@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from router.dump.kept_copies import next_name
+from node.persistence.redis_files import next_name
 
 KEPT_FOLDER: Final = "backups"  # survives the removal of a node, because its shard's backups need these files
 
@@ -28,11 +28,15 @@ def clear_directory(directory: Path) -> None:
         directory.rmdir()
 
 
-def has_data(directory: Path, settings: Mapping[str, str]) -> bool:
-    """Whether a node with these settings has left a snapshot or a log there."""
+def data_paths(directory: Path, settings: Mapping[str, str]) -> list[Path]:
+    """The snapshot and the log that a node with these settings has left there."""
     snapshot = directory / settings.get("dbfilename", "dump.rdb")
     log = directory / settings.get("appenddirname", "appendonlydir")
-    return snapshot.is_file() or log.is_dir()
+    return [snapshot] * snapshot.is_file() + [log] * log.is_dir()
+
+
+def has_data(directory: Path, settings: Mapping[str, str]) -> bool:
+    return bool(data_paths(directory, settings))
 
 
 def new_former_directory(directory: Path) -> Path:

@@ -7,8 +7,8 @@ from dataclasses import replace
 from client.errors import Failed
 from client.inspection.cluster_checks import harmful_settings, missing_copies
 from client.inspection.cluster_view import build_rows
-from client.inspection.dump import remote_nodes
 from client.inspection.node_view import NodeView
+from client.inspection.stray_data import remote_nodes
 from client.ports import LOCAL_HOST
 from client.settings import settings_at
 from client.topology import Address, parse_address

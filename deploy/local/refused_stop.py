@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.inspection.node_view import observe_all
+from deploy.local.disk import free_bytes_at
 from deploy.local.own_members import own_views
 from deploy.local.upkeep import FULL_BYTES
 from deploy.operations.stopping import fails_last_snapshot
-from router.dump.room import free_bytes_at
 
 if TYPE_CHECKING:
     from deploy.local.plan import ClusterPlan

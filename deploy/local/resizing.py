@@ -7,6 +7,7 @@ import trio
 
 from deploy.local.child import Child, Spawner
 from deploy.local.forming import FORM_MS
+from deploy.local.kept_copies import prune
 from deploy.local.launched import Launched
 from deploy.local.life import Stage
 from deploy.local.node_directory import clear_directory, set_aside
@@ -14,7 +15,6 @@ from deploy.local.orderly_stop import end_children
 from deploy.local.orders import WantedNodes
 from deploy.local.own_members import first_own
 from deploy.local.plan import ClusterPlan, ProcessPlan
-from router.dump.kept_copies import prune
 
 
 async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:
@@ -159,7 +159,7 @@ class Resizing:
         try:
             if aside := await trio.to_thread.run_sync(set_aside, directory):
                 cluster.reporter.note(f"{directory} was not empty: its files are in {aside}")
-                for note in await trio.to_thread.run_sync(prune, aside.parent, aside):
+                for note in await trio.to_thread.run_sync(prune, aside):
                     cluster.reporter.note(note)
         except OSError as error:
             cluster.reporter.note(f"{directory} cannot be emptied: {error.strerror}")

@@ -172,6 +172,9 @@ class Startup:
             cluster.handle(LifeEvent.OPEN)
         if cluster.stage.is_ending:
             raise Failed("it was stopped")
+
+        for companion in self._companions:
+            companion.on_open(cluster)
         self.has_admitted_clients = True
         self._withhold_data(False)
 

@@ -7,9 +7,9 @@ from typing import Final
 import trio
 
 from deploy.local.child import log_path
+from deploy.local.disk import free_bytes_at
 from deploy.local.launched import Launched
 from deploy.local.logs import shorten
-from router.dump.room import free_bytes_at
 
 LOGS_S: Final = 1  # between two checks of the logs' sizes
 FULL_BYTES: Final = 256 << 10  # a disk with less free space counts as full

@@ -60,8 +60,6 @@ class UpOptions:
     host: str | None = None  # the first address, if each process gets its own
     fork: bool = False  # fork the processes from a preloaded one
     drop_in: bool = False  # a new cluster gets the preset of drop_in.py
-    keeps_dump_path: bool | None = None  # a drop-in's dump is at Redis's path; None: as before
-    has_dump: bool | None = None  # a drop-in writes that dump; None: as before
     config_file: Path | None = None  # `settings` has its shared parameters
     file_settings: tuple[str, ...] = ()  # those of `settings` that only the file gives
     dry_run: bool = False  # only check the options, and describe the cluster

@@ -14,13 +14,13 @@ from client.errors import Failed
 from client.settings import settings_at
 from client.text import many
 from client.units import size
-from deploy.backups.dump_at_stop import files_of
+from deploy.backups.backup_files import SnapshotFile, files_with
+from deploy.backups.decoding import read_aux
+from deploy.local.disk import bytes_in, free_bytes_at
+from deploy.local.encryption_key import key_file_in_use
+from deploy.local.kept_copies import describe_kept
 from deploy.operations.rolling import own_parameters
 from deploy.operations.stopping import needs_snapshot
-from router.dump.kept_copies import bytes_in, describe_kept
-from router.dump.node_files import read_aux
-from router.dump.record import DumpRecord, stamp_of
-from router.dump.room import free_bytes_at
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
@@ -32,33 +32,24 @@ GROWTH_MAX: Final = 4  # beyond that, the last snapshot is no sample of the data
 
 @dataclass(slots=True)
 class DiskNeed:
-    """The free space that one disk needs, for the nodes' saves and for the dump's."""
+    """The free space that one disk needs for the nodes' saves."""
 
     path: Path = Path()
     node_bytes: int = 0
     node_count: int = 0
-    dump_bytes: int = 0
 
     def shortage(self, free_bytes: int) -> str:
         """The figures and what follows from them; '' if there is enough space."""
-        if free_bytes >= self.node_bytes + self.dump_bytes:
+        if free_bytes >= self.node_bytes:
             return ""
-
-        needs = [f"{size(self.node_bytes)} for the saves of {many(self.node_count, 'node')}"] * bool(
-            self.node_count
+        return (
+            f"the disk of {self.path} has {size(free_bytes)} of space, and needs {size(self.node_bytes)} for"
+            f" the saves of {many(self.node_count, 'node')}. Writes are refused while a primary cannot save."
+            " Free some space, or use fewer replicas"
         )
-        needs += [f"{size(self.dump_bytes)} for the dump"] * bool(self.dump_bytes)
-        if free_bytes < self.node_bytes:
-            outcome = "Writes are refused while a primary cannot save. Free some space, or use fewer replicas"
-        else:
-            outcome = "The dump is left out when it does not fit. Free some space, or start with --no-dump"
-        needed = " and ".join(needs)
-        return f"the disk of {self.path} has {size(free_bytes)} of space, and needs {needed}. {outcome}"
 
 
-def start_warnings(
-    plan: ClusterPlan, config: Config, dump: DumpRecord | None, loaded_bytes: int
-) -> list[str]:
+def start_warnings(plan: ClusterPlan, config: Config, loaded_bytes: int) -> list[str]:
     """A warning for each disk that is too small. Each save writes its new file beside the old one.
 
     Args:
@@ -66,7 +57,7 @@ def start_warnings(
     Raises:
         OSError: a directory cannot be read.
     """
-    if dump is None and not (config.text("save") or config.flag("appendonly")):
+    if not (config.text("save") or config.flag("appendonly")):
         return []
 
     directories = list(map(plan.process_directory, plan.nodes()))
@@ -85,15 +76,7 @@ def start_warnings(
         need_at(directory).node_bytes += copies * (size_bytes or max(sizes))
         need_at(directory).node_count += 1
 
-    if dump is not None:
-        path = dump.path(plan.directory)
-        stamp = stamp_of(path)
-        copies = 1 if stamp is not None and not dump.is_original(stamp) else 2
-        need_at(path.parent).dump_bytes = copies * (
-            loaded_bytes or max(*sizes, sum(sizes) // (1 + plan.replicas))
-        )
-
-    kept = describe_kept(plan.directory, () if dump is None else dump.places(plan.directory))
+    kept = describe_kept(plan.directory)
     shortages = (each.shortage(free_bytes_at(each.path)) for each in needs.values())
     return [f"warning: {each}" + f". Earlier copies: {kept}" * bool(kept) for each in shortages if each]
 
@@ -164,13 +147,17 @@ async def _coming_saves(
 
         if needs_snapshot(values):
             path = plan.process_directory(process) / values["dbfilename"]
-            saves[path] = await _snapshot_bytes(plan, path, view)
+            saves[path] = _snapshot_bytes(plan, path, view)
     return saves
 
 
-async def _snapshot_bytes(plan: ClusterPlan, path: Path, view: NodeView) -> int:
+def _snapshot_bytes(plan: ClusterPlan, path: Path, view: NodeView) -> int:
     """The last snapshot tells how well the data compresses, and the node how much it has grown since."""
-    then_bytes = int((await read_aux(path, files_of(plan)) or {}).get(b"used-mem", 0))
+    then_bytes = 0
+    files = files_with(key_file_in_use(plan.directory, plan.settings))
+    with suppress(Failed, OSError):  # without a readable one, the memory decides
+        then_bytes = int(read_aux(SnapshotFile(path, 0, files)).get(b"used-mem", 0))
+
     now_bytes = view.number("used_memory")
     if then_bytes < now_bytes // GROWTH_MAX:
         return now_bytes

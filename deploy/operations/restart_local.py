@@ -27,6 +27,7 @@ from client.inspection.node_view import NodeView, observe_all
 from client.settings import reset_in_cluster, settings_at
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
+from deploy.drop_in.older_dump import keeps_older_dump
 from deploy.local.access.default_user import takes_password
 from deploy.local.access.member_login import changes_beside_login, locks_members_out
 from deploy.local.access.own_login import enter_own
@@ -153,6 +154,12 @@ class RollingRestart:
             raise Failed("the cluster runs with --no-restart: a stopped process would not restart")
         if record.kind is ClusterKind.MEMCACHED:
             raise Failed("memcached nodes have no replicas to take over: use grapevine down and grapevine up")
+        if keeps_older_dump(directory):
+            raise Failed(
+                "a drop-in of an earlier version counts on its dump, which this version does not write. Stop"
+                " it, and start it again (CHANGELOG.md has the steps)"
+            )
+
         enter_own(directory, record.settings)
         assert record.launcher is not None
         self._launcher = record.launcher

@@ -18,7 +18,7 @@ import trio
 
 from client.call import call
 from client.connection import NoAnswer
-from deploy.backups.dump_at_stop import DumpAtStop, dump_trouble, is_writing_dump
+from deploy.drop_in.older_dump import is_writing_older_dump, older_dump_trouble
 from deploy.local.access.own_login import enter_own
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.child import Spawner
@@ -94,7 +94,7 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
 
         reporter.note(f"{len(left)} processes of this cluster have no launcher; stopping them one by one")
         cluster = Launched(plan, record, reporter, Stage.STOPPING)
-        ended = trio.run(watch.during, Launcher(cluster, Spawner(), companions=[DumpAtStop()]).end)
+        ended = trio.run(watch.during, Launcher(cluster, Spawner()).end)
         lock.release()
         if not ended:
             reporter.failed(watch.refusal or f"not all processes have exited: see {directory}/*/node.log")
@@ -106,7 +106,7 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
     if last_save.missing_snapshots() and not force:
         reporter.failed(f"{text}: see {directory}/*/node.log")
         return 1
-    if (trouble := dump_trouble(directory)) and not force:
+    if (trouble := older_dump_trouble(directory)) and not force:
         reporter.failed(f"{text}; {trouble}")
         return 1
     reporter.note(text)
@@ -157,7 +157,7 @@ class _SaveWatch:
     async def _watch(self, limit: trio.CancelScope) -> None:
         while True:
             await trio.sleep(POLL_INTERVAL_S)
-            if is_writing_dump(self._plan.directory):
+            if is_writing_older_dump(self._plan.directory):
                 limit.deadline = trio.current_time() + LAUNCHER_MS / 1000
             async with trio.open_nursery() as nursery:
                 for process in self._plan.nodes():

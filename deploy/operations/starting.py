@@ -25,12 +25,11 @@ from client.text import many
 from client.topology import Address
 from deploy.advice.parameter_checks import RELEVANT, check_after_start, check_data_files, check_values
 from deploy.backups.backup_files import BackupSource
-from deploy.backups.dump_at_start import DumpAtStart
-from deploy.backups.dump_at_stop import DumpAtStop
 from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
-from deploy.backups.start_data import StartData, for_new_drop_in
 from deploy.container import find_container
+from deploy.drop_in.former_data import put_back
+from deploy.drop_in.takeover import Takeover
 from deploy.local.access.bind import with_loopback
 from deploy.local.access.bus_key import make_bus_key
 from deploy.local.access.default_user import Unconfirmed, WantedPassword, password_hint, require_password
@@ -58,6 +57,7 @@ from deploy.local.drop_in import port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.first_start import forget_members, origin_of, set_states_aside, was_opened
 from deploy.local.fork_server import ForkServer
+from deploy.local.kept_copies import prune
 from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.life import Stage
@@ -95,7 +95,6 @@ from node.config.config import Config, ConfigError, StartError
 from node.lifecycle.restore_mark import is_restoring
 from node.network.listeners import addresses_for_members, addresses_to_bind
 from node.slots.shape_planner import some
-from router.dump.kept_copies import prune
 lazy from deploy.local.access.certificates import certify_cluster  # slow, and only for TLS
 lazy from deploy.machines.certificates import foreign_notes
 
@@ -191,7 +190,6 @@ class _Start:
         self._names_only_node_port = bool(options.port) and options.router_port is None
         self._has_made_password = False
         self._password: WantedPassword | None = None  # of --auth, which the started cluster must require
-        self._first_data: StartData | None = None
 
         found = read_record(self._directory)
         plan = None if found is None else found.plan(self._directory)
@@ -201,6 +199,7 @@ class _Start:
         self._before = None if self._known is None else plan
         self._has_router = self._before is not None and has_running_router(self._before, self._running)
         self._failed_start = plan if self._origin is Stage.CREATING else None
+        self._given = options
         self._conf = FollowedConf(options, self._known, is_running=bool(self._running))
         self._options = self._conf.options
         self._companions: list[Companion] = []
@@ -212,10 +211,9 @@ class _Start:
         self._companions.append(service_manager)
         if self._known is not None and not self._known.formed:
             self._check_first_start()
-        elif self._known is None and self._options.drop_in:
-            self._take_place_of_redis()
         if self._running and is_restoring(self._directory):
             raise self._interrupted("last")
+        takeover = self._choose_data()
         source = self._open_backup() if self._options.restore and self._known is None else None
         self._options = with_preset(self._options, self._known)
         record = self._wanted_record()
@@ -223,7 +221,8 @@ class _Start:
         record = replace(record, replicas=plan.replicas)
         config = self._check(plan)
         self._conf.tls.check(record, config)
-        dump = self._examine_data(plan, config, source)
+        takeover.open(plan, config, self._reporter, self._backup_files)
+        self._check_room(plan, config, source or takeover.source)
         if self._options.dry_run:
             self._note(*self._conf.notes, _describe_start(plan, self._known, self._running))
             return
@@ -231,11 +230,11 @@ class _Start:
         try:
             self._write_secrets(plan, config)
             self._follow_users(plan)
-            dump.prepare(self._reporter)
-            if self._known is not None and dump.data.found.has_lost_members:
+            if takeover.forms_anew:
                 self._form_anew()
                 record = replace(record, formed=False)
             self._write_record(record, plan)
+            takeover.prepare(plan, self._reporter)
         except BaseException:
             if not self._running:
                 self._take_back(record)
@@ -247,7 +246,7 @@ class _Start:
                     self._reporter = log
                     self._companions.append(log)
                 self._note(*self._conf.notes)
-                self._supervise(Launched(plan, record, self._reporter, self._origin), dump, fork_server)
+                self._supervise(Launched(plan, record, self._reporter, self._origin), takeover, fork_server)
         except StartFailed:
             self._take_back(record)
             raise
@@ -272,21 +271,23 @@ class _Start:
             f" run grapevine down --dir {self._directory}, and repeat that start"
         )
 
-    def _take_place_of_redis(self) -> None:
-        """Completes the options with the port and the data that redis-server would take."""
-        options = self._options
-        config = Config.load(options.config_file, options.settings)
-        if options.router_port is None and options.port != ANY_PORT:
+    def _choose_data(self) -> Takeover:
+        """Also gives a new drop-in the port and the data that redis-server would take."""
+        options, known = self._options, self._known
+        if known is not None and not (self._running or options.dry_run) and put_back(known, self._directory):
+            self._note("the last start did not finish its --restore, so the former data is back")
+
+        lacks_port = options.router_port is None and options.port != ANY_PORT
+        if known is None and options.drop_in and lacks_port:
+            config = Config.load(options.config_file, options.settings)
             options = replace(options, router_port=port_of_redis(config))
 
-        self._first_data = for_new_drop_in(options, config, is_retry=self._failed_start is not None)
-        if data := self._first_data.choice.load:
-            self._reporter.note(
-                f"the cluster starts with a copy of {data.path}, last written {_last_written(data.path)}, and"
-                f" saves to {self._directory}"
-            )
-            options = replace(options, restore=(data.path,))
+        takeover = Takeover(self._given, known, self._origin)
+        self._note(*takeover.describe())
+        if takeover.imported is not None:
+            options = replace(options, restore=(takeover.imported,))
         self._options = options
+        return takeover
 
     def _open_backup(self) -> BackupSource:
         """Also completes the options with the backup's shape."""
@@ -408,18 +409,9 @@ class _Start:
         trio.run(check_ports, plan, self._running)
         return config
 
-    def _examine_data(self, plan: ClusterPlan, config: Config, source: BackupSource | None) -> DumpAtStart:
-        """Chooses the data, and checks the room for it. `source`: that of a new cluster."""
-        dump = DumpAtStart(self._options, plan, config, self._origin)
-        dump.examine(self._known, self._first_data)
-
-        loaded_bytes = 0
-        if source is not None:
-            loaded_bytes = sum(each.size_bytes for each in source.parts)
-        elif dump.data.choice.load is not None:
-            loaded_bytes = dump.data.choice.load.path.stat().st_size
-        self._note(*dump.notes, *start_warnings(plan, config, dump.record, loaded_bytes))
-        return dump
+    def _check_room(self, plan: ClusterPlan, config: Config, source: BackupSource | None) -> None:
+        loaded_bytes = 0 if source is None else sum(each.size_bytes for each in source.parts)
+        self._note(*start_warnings(plan, config, loaded_bytes))
 
     def _form_anew(self) -> None:
         """The members that are left would wait for the others forever."""
@@ -514,9 +506,9 @@ class _Start:
             if needs_empty_nodes and has_data(directory, plan.values):
                 aside = set_aside(directory)
                 assert aside is not None
-                self._note(f"the data of the unfinished start is in {aside}", *prune(self._directory, aside))
+                self._note(f"the data of the unfinished start is in {aside}", *prune(aside))
 
-    def _supervise(self, cluster: Launched, dump: DumpAtStart, fork_server: ForkServer | None) -> None:
+    def _supervise(self, cluster: Launched, takeover: Takeover, fork_server: ForkServer | None) -> None:
         options = self._options
         plan = cluster.plan
         if not self._running:
@@ -528,8 +520,8 @@ class _Start:
             cluster,
             Spawner(restarts=options.restart, fork_server=fork_server),
             log_bytes_max=LOG_BYTES_MAX if options.log_bytes_max is None else options.log_bytes_max,
-            companions=[*self._companions, *self._restore, dump, DumpAtStop()],
-            restored=dump.data.found.restore if self._known is None else "",
+            companions=[*self._companions, *self._restore, takeover],
+            restored=takeover.first_restore,
             confirm=self._confirm,
         )
         launcher.run_as_process()
@@ -580,12 +572,6 @@ class _Restore(Companion):
     async def before_clients(self, cluster: Launched) -> None:
         await fill(cluster.plan.address_of(cluster.plan.node_ports[0]), self._source, cluster.reporter)
         self._files.close()
-
-
-def _last_written(path: Path) -> str:
-    """For the owner, who alone can tell that a dump or a log is out of date."""
-    written_s = max(each.stat().st_mtime for each in (path, *path.glob("*")))
-    return time.strftime("%Y-%m-%d %H:%M", time.localtime(written_s))
 
 
 def _describe_start(plan: ClusterPlan, known: ClusterRecord | None, running: Collection[str]) -> str:

@@ -46,7 +46,7 @@ async def with_snapshots[Result](
             if _have_begun(primaries) and restarts < RESTARTS_MAX:  # the time of the download is no waiting
                 began_s = trio.current_time()
                 restarts += 1
-            if isinstance(error, Occupied):  # a large drop-in writes its dump for minutes
+            if isinstance(error, Occupied):  # a large backup takes minutes
                 began_s = trio.current_time()
             elif trio.current_time() - began_s > TRY_FOR_S:
                 raise Failed(f"{error}; gave up after {TRY_FOR_S:.0f} s") from None

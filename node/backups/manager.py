@@ -540,9 +540,6 @@ class Backups:
         return outgoing
 
     def _take_snapshot(self) -> PacedSnapshot:
-        if self._config.flag("router-hide-cluster"):  # a drop-in tells its dumps apart by their offsets
-            self._engine.effects.activate()
-
         settings, history = self._replication.settings, self._replication.history
         return PacedSnapshot(
             self._engine,

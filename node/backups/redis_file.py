@@ -15,7 +15,6 @@ import trio
 
 from client.errors import Failed, NotYet
 from client.text import many
-from node.backups.dump_label import DumpLabel, Point, Position
 from node.backups.manifest import slot_set
 from node.backups.primaries import Primary
 from node.backups.receiver import read_piece
@@ -31,7 +30,7 @@ from node.namespaces.manager import NAMESPACES_FIELD
 from node.snapshots.saved_indexes import CATALOG_FIELD
 
 STEP_BYTES: Final = 256 << 10
-HEAD_STEP_BYTES: Final = 4 << 10  # a router reads the heads of files while it serves clients
+HEAD_STEP_BYTES: Final = 4 << 10
 # Redis skips the last three. They let a restore of the file bring back the indexes and namespaces.
 KEPT_FIELDS: Final = (
     b"redis-ver",
@@ -53,28 +52,17 @@ class ShardReader:
         name: the node or the file, for errors.
         read: returns the next piece of the snapshot; empty at its end.
         slots: the slots whose keys are wanted; None for all.
-        position: that of the snapshot, unless it states its own.
     """
 
     def __init__(
-        self,
-        name: str,
-        read: Callable[[], Awaitable[bytes]],
-        slots: Collection[int] | None,
-        position: Position | None = None,
+        self, name: str, read: Callable[[], Awaitable[bytes]], slots: Collection[int] | None
     ) -> None:
-        self._position = position
         self._name = name
         self._read = read
         self._unread = memoryview(b"")
         self.copier = EntryCopier(
             scratch_keyspace(), keep_expired=True, slots=slots, translate=self._translate
         )
-
-    @property
-    def position(self) -> Position:
-        """It is known after `read_head`."""
-        return self._position or DumpLabel.from_aux(self.copier.aux).position
 
     def _translate(self, aux: Aux) -> Translation | None:
         if SNAPSHOT_FIELD in aux:
@@ -127,28 +115,13 @@ def readers_of(primaries: Sequence[Primary]) -> list[ShardReader]:
     """The readers of the snapshots that these primaries have begun. Raises as `check_undivided`."""
     check_undivided(primaries)
     return [
-        ShardReader(str(each.address), partial(read_piece, each), slot_set(each.ranges), position_of(each))
-        for each in primaries
+        ShardReader(str(each.address), partial(read_piece, each), slot_set(each.ranges)) for each in primaries
     ]
 
 
-def position_of(primary: Primary) -> Position:
-    """That of the snapshot which it has begun."""
-    point = Point(primary.number("epoch"), primary.number("offset"), str(primary.facts["history"]))
-    return {str(primary.facts["shard"]): point} if primary.facts["shard"] else {}
-
-
-def merged_position(shards: Sequence[ShardReader]) -> Position:
-    return {shard: point for each in shards for shard, point in each.position.items()}
-
-
-async def merge(
-    shards: Sequence[ShardReader], write: Write, *, with_keys: bool = True, replaces: tuple[str, ...] = ()
-) -> None:
+async def merge(shards: Sequence[ShardReader], write: Write, *, with_keys: bool = True) -> None:
     """Passes the file to `write`, piece by piece. Without keys, it has only the functions.
 
-    Args:
-        replaces: see DumpLabel.
     Raises:
         NotYet: a primary has failed.
         Failed: a snapshot was aborted or is damaged.
@@ -163,8 +136,7 @@ async def merge(
 
     for shard in shards:
         await shard.read_head()
-    label = DumpLabel(merged_position(shards), replaces) if with_keys else DumpLabel()
-    await add(_head([each.copier for each in shards], label))
+    await add(_head([each.copier for each in shards]))
 
     unfinished = shards if with_keys else ()
     while unfinished:
@@ -184,11 +156,11 @@ def describe_left_out(shards: Sequence[ShardReader]) -> str:
     )
 
 
-def _head(copiers: Sequence[EntryCopier], label: DumpLabel) -> bytes:
+def _head(copiers: Sequence[EntryCopier]) -> bytes:
     """Everything before the first key. All shards have the same functions, indexes and namespaces."""
     first = copiers[0]
     fields: dict[bytes, bytes] = {name: first.aux[name] for name in KEPT_FIELDS if name in first.aux}
-    fields |= {NAMES_FIELD: OWN_NAMES, **label.to_aux()}
+    fields[NAMES_FIELD] = OWN_NAMES
     return b"".join(
         (
             _magic({each.version for each in copiers}),

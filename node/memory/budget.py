@@ -293,7 +293,7 @@ class Budget:
         data = usage.data + (free + borrowed) // self.node_count
         slack = 0 if is_copying else min(self.slack_bytes, usage.data // SLACK_PARTS)
         # What a command leaves of its room is for the work that it causes, such as the saves of a restart.
-        # So is what the nodes leave each other, because a dump's converter can take the rest of that room.
+        # So is what the nodes leave each other, because the child for --rdb can take the rest of that room.
         unused = self.guest_room_bytes + self._left_for_siblings_bytes(usage) - self.guest_bytes
         spare = max(0, min(unused, self.guest_bytes, self.slack_bytes))
         kept = data + spare // self.node_count

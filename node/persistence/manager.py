@@ -33,14 +33,6 @@ from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
 from node.persistence.clean_shutdown import record_end
 from node.persistence.data_files import DataFiles
-from node.persistence.linked_saves import (
-    LOOK_INTERVAL_MS,
-    LinkedSaves,
-    copy_beside,
-    link_beside,
-    look_at_siblings,
-    may_link,
-)
 from node.persistence.loading import LoadError
 from node.persistence.outdated_snapshot import Retirement, due_retirement, retire, rules_facts
 from node.persistence.rules import RETRY_S, due, parse_rules
@@ -101,7 +93,6 @@ class _Save:
     overruns: int = 0
     is_done: bool = False  # the file holds the present state already
     later: _Moment | None = None  # the save begins again with this one
-    source: Path | None = None  # another node's file, which is linked if it still fits
 
 
 @dataclass(slots=True)
@@ -180,7 +171,6 @@ class Persistence(DataFiles):
         self._outdatings = 0  # counts `save_anew`
         self._is_outrun = False  # the next snapshot must expect more changes than its buffer holds
         self._given_up = ""  # the last file of `keep_copy`
-        self._linked = LinkedSaves()
         self._is_drop_in = config.flag("router-hide-cluster") and Siblings.of(config) is not None
         self._switching = False  # the AOF is being turned on or off
         self._started_with_rules = False
@@ -604,10 +594,6 @@ class Persistence(DataFiles):
             failed=not status.good,
             tried_s=(now_ms - status.tried_ms) / 1000,
         )
-        if self._leaves_saves_to_primary:
-            self._look_soon()
-            if self._linked.waits(is_due=rule is not None):
-                return
         if rule is not None:
             log.info("%d changes in %d seconds: saving", self._changes, rule.after_s)
             self.save_beside()
@@ -625,8 +611,6 @@ class Persistence(DataFiles):
         # The next start loads the log and not the snapshot. A replica gets the rest from its primary.
         if saved and self._is_whole and self._save_at_end is not False and not self._replication.is_replica:
             saved = await self.log.catch_up(lambda: self._save_at_end is not False)
-            if saved and not wanted and self._save_at_end is None and self._feeds_dump():
-                await self._write(self._begin(hurry=True))  # it may fail, because the log has the data
         if saved or self._ends_anyway or self._save_at_end is False:  # `give_up` may have been called
             while self._is_retiring:
                 await self._jobs.pause(1)
@@ -655,7 +639,6 @@ class Persistence(DataFiles):
         if self._replication.feeder.expects_stop() and self.has_file:
             try:
                 save.is_done = await self._keep_own_file()
-                save.source = None if save.is_done else await self._find_primarys_file()
             except (LoadError, OSError, SnapshotError) as error:
                 log.info("cannot use an existing snapshot as the last one: %s", error)
         return await self._write(save)
@@ -673,19 +656,6 @@ class Persistence(DataFiles):
 
         await self._blocking(self._files.touch, self.path)
         return True
-
-    async def _find_primarys_file(self) -> Path | None:
-        """For a drop-in's replica: another node's file of the present state."""
-        if self._is_drop_in and self._replication.is_replica:
-            for path in await self._blocking(look_at_siblings, self.path):
-                if path.name == self.path.name and await self._linkable_position(path):
-                    return Path(path)
-        return None
-
-    def _feeds_dump(self) -> bool:
-        """Redis cannot read our log, so a drop-in's launcher makes its dump from our last snapshot."""
-        config = self._config
-        return self._is_drop_in and config.flag("appendonly") and bool(config.text("dbfilename"))
 
     def stay(self) -> None:
         """The shutdown has failed or was aborted. Its client gets an error, and its options end."""
@@ -741,7 +711,7 @@ class Persistence(DataFiles):
                 await self._jobs.pause(1)
             while written is None or save.later is not None:
                 written = None
-                written = await (self._link(save) if save.source else self._write_once(save))
+                written = await self._write_once(save)
                 is_member = any(map(self._config.flag, ("cluster-enabled", "replication-group")))
                 if written is not None and is_member and not self.log.on:
                     await self.log.mark_outdated(lambda: save.wanted)
@@ -762,7 +732,6 @@ class Persistence(DataFiles):
             log.error("%s. The old file, if there is one, is unchanged", trouble)
         else:
             log.info("%s to %s", written, path)
-            self._linked.waits(is_due=False)
             status.saved_ms, status.saved_s = self._clock_ms(), int(self._now_s())
             status.took_s = (status.saved_ms - save.began_ms) // 1000
             status.saves += 1
@@ -803,7 +772,7 @@ class Persistence(DataFiles):
                 self._is_outrun = True
                 return None
 
-        self._is_outrun = save.overruns > 0  # a drop-in's router then asks for another moment
+        self._is_outrun = save.overruns > 0
         self._saved_changes = moment.changes
         self._saved_position = moment.position
         self._last_description = snapshot.description if is_in_stop else None
@@ -864,8 +833,6 @@ class Persistence(DataFiles):
     def _due_retirement(self) -> Retirement:
         if self._rules or not self.has_file or self.stored.starts_empty or self._save is not None:
             return Retirement.NONE
-        if self._is_drop_in:  # its launcher would load the dump in place of our file, as Redis does
-            return Retirement.NONE
 
         # Until the shard or the log has the file's data, a crash must find it again.
         is_unused = self._config.is_member and not self._replication.copy.is_current
@@ -888,70 +855,6 @@ class Persistence(DataFiles):
             log.error("cannot keep the next start from loading %s: %s. Delete it", self.path, error.strerror)
         finally:
             self._is_retiring = False
-
-    # --- inside: the primary's file (linked_saves.py) -----------------------------------------------------
-    @property
-    def _leaves_saves_to_primary(self) -> bool:
-        is_following = self._replication.is_replica and self._replication.copy.is_current
-        return self._is_drop_in and is_following and self._status.good and not self._ending
-
-    def _look_soon(self) -> None:
-        linked, now_ms = self._linked, self._clock_ms()
-        linked.note_changes(self._replication.offset, self._engine.keyspace.changes)
-        if self._changes and not linked.is_looking and now_ms >= linked.next_look_ms:
-            linked.next_look_ms = now_ms + LOOK_INTERVAL_MS
-            linked.is_looking = self._jobs.start_own(self._look, urgent=True)
-
-    async def _look(self) -> None:
-        try:
-            stamps = await self._blocking(look_at_siblings, self.path)
-            for path in self._linked.note_look(stamps, self.path.name):
-                if await self._linkable_position(path) and self._save is None and not self._ending:
-                    save = self._begin()
-                    save.source = path
-                    await self._write(save)
-        except (LoadError, OSError) as error:
-            log.info("cannot use the other nodes' snapshots: %s", error)
-            self._linked.note_look({}, self.path.name)
-        finally:
-            self._linked.is_looking = False
-
-    async def _linkable_position(self, path: Path) -> StreamPosition | None:
-        """That of this file, if it may replace ours. Raises LoadError."""
-        own = await self.stored.position_of(self.path)
-        theirs = await self.stored.position_of(path)
-
-        now = self._replication.stream_position
-        if self._ending:
-            return theirs if theirs == now else None
-        fits = self._is_whole and may_link(theirs, own, now)
-        return theirs if fits and self._leaves_saves_to_primary else None
-
-    async def _link(self, save: _Save) -> str | None:
-        """Like `_write_once`. Raises SaveCancelled if no link is possible: the rules decide then."""
-        source = save.source
-        save.source = None
-        try:
-            link = await self._blocking(copy_beside if save.hurry else link_beside, source, self.path)
-            try:
-                if position := await self._linkable_position(link):
-                    await self._blocking(self._files.replace, link, self.path)
-            finally:
-                await self._blocking(self._files.remove, link)
-        except (LoadError, OSError) as error:  # not every disk has hard links
-            log.info("cannot link %s: %s", source, error)
-            position = None
-
-        if position is None and save.later is None and not save.hurry:
-            raise SaveCancelled
-        if position is None:
-            return None
-
-        await self._blocking(self._files.sync_directory, self.path.parent)
-        self._saved_changes = max(self._saved_changes, self._linked.changes_in(position.offset))
-        self._saved_position = position
-        self._discounted = 0
-        return f"{'copied' if save.hurry else 'linked'} {source}"
 
     # --- inside: loading ----------------------------------------------------------------------------------
     def _note_loaded(self) -> None:

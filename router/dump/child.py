@@ -16,7 +16,7 @@ import socket
 import threading
 import traceback
 import warnings
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from typing import Final, NoReturn
 
@@ -32,30 +32,22 @@ type Work = Callable[[], Awaitable[str]]
 CRASH_PREFIX: Final = b"Fatal Python error: "  # as faulthandler begins
 
 
-async def run_in_child(
-    work: Work,
-    descriptors: Collection[int],
-    *,
-    failures: Sequence[type[Failed]] = (),
-) -> str:
+async def run_in_child(work: Work, descriptors: Collection[int]) -> str:
     """Returns what `work` returns. The child ends when this task is cancelled, or this process ends.
 
     Args:
         work: may block, and must not log or use threads. This process sees none of its changes in memory.
         descriptors: those that it uses. The child closes all others.
-        failures: the subclasses of Failed that keep their type.
     Raises:
         Failed, OSError: `work` has raised it, or the child could not start or was killed.
     """
-    kinds: list[type[Failed]] = [Failed, *failures]
-
     ours, theirs = socket.socketpair()
     with ours:
         with theirs, warnings.catch_warnings():
             warnings.simplefilter("ignore", DeprecationWarning)  # it takes no lock of our other threads
             if (pid := os.fork()) == 0:
                 ours.close()  # also makes sure that the child has a free descriptor
-                _live(work, theirs, descriptors, kinds)
+                _live(work, theirs, descriptors)
         report = await _await_report(pid, trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
 
     line, line_end, stack = report.partition(b"\n")
@@ -67,8 +59,8 @@ async def run_in_child(
     match json.loads(line) if line_end else None:
         case ["done", str(result)]:
             return result
-        case ["failed", int(kind), message]:
-            raise kinds[kind](message)
+        case ["failed", message]:
+            raise Failed(message)
         case ["oserror", number, message]:
             raise OSError(number, message)
     raise Failed("the process that converts the data has ended early, perhaps for lack of memory")
@@ -90,12 +82,7 @@ async def _await_report(pid: int, stream: trio.SocketStream) -> bytes:
 # --- inside the child -------------------------------------------------------------------------------------
 
 
-def _live(
-    work: Work,
-    parent: socket.socket,
-    descriptors: Collection[int],
-    kinds: Sequence[type[Failed]],
-) -> NoReturn:
+def _live(work: Work, parent: socket.socket, descriptors: Collection[int]) -> NoReturn:
     try:
         gc.freeze()  # the collector would copy the shared pages, and close descriptors that are reused
         signal.set_wakeup_fd(-1)
@@ -109,7 +96,7 @@ def _live(
         faulthandler.enable(parent, all_threads=False, c_stack=False)
 
         # This thread is inside the parent's event loop, so it cannot run another.
-        threading.Thread(target=_work, args=(work, parent, kinds)).start()
+        threading.Thread(target=_work, args=(work, parent)).start()
         parent.recv(1)  # returns when the parent has ended
     except Exception:  # noqa: BLE001 (the child must never return into the parent's code)
         os.write(2, traceback.format_exc().encode())
@@ -123,20 +110,20 @@ def _close_others(kept: set[int]) -> None:
             os.close(descriptor)
 
 
-def _work(work: Work, parent: socket.socket, kinds: Sequence[type[Failed]]) -> NoReturn:
+def _work(work: Work, parent: socket.socket) -> NoReturn:
     try:
-        parent.sendall(json.dumps(_outcome(work, kinds)).encode() + b"\n")
+        parent.sendall(json.dumps(_outcome(work)).encode() + b"\n")
     finally:
         os._exit(0)
 
 
-def _outcome(work: Work, kinds: Sequence[type[Failed]]) -> list[object]:
+def _outcome(work: Work) -> list[object]:
     try:
         return ["done", trio.run(work)]
     except Failed as error:
-        return ["failed", kinds.index(type(error)) if type(error) in kinds else 0, str(error)]
+        return ["failed", str(error)]
     except OSError as error:
         return ["oserror", error.errno, error.strerror]
     except Exception as error:  # noqa: BLE001 (a bug, which the parent reports)
         os.write(2, traceback.format_exc().encode())
-        return ["failed", 0, f"the process that converts the data has crashed: {error!r}"]
+        return ["failed", f"the process that converts the data has crashed: {error!r}"]

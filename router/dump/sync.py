@@ -20,12 +20,10 @@ from node.backups.attempts import with_snapshots
 from node.backups.primaries import Primary, first_failure, open_all
 from node.backups.redis_file import Write, check_undivided, merge, readers_of
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
-from node.config.siblings import Siblings
 from node.context import ProcessContext, process_of
 from node.engine.requests.reply import CommandError
 from node.network.endpoints import member_address
 from router.dump.child import run_in_child
-from router.dump.history import read_history
 
 if TYPE_CHECKING:
     from client.topology import Address
@@ -98,12 +96,10 @@ def _note_options(client: Session, words: list[bytes]) -> bytes:
 async def _send(client: Session, primaries: Sequence[Primary]) -> None:
     """Ends the connection. After a failure the end mark is missing, and redis-cli reports that."""
     check_undivided(primaries)
-    local = Siblings.of(process_of(client).config)
-    replaces = () if local is None else read_history(local.directory).replaces
     with_keys = not (client.notes or {}).get(FILTER)
 
     async def convert(write: Write) -> None:
-        await merge(readers_of(primaries), write, with_keys=with_keys, replaces=replaces)
+        await merge(readers_of(primaries), write, with_keys=with_keys)
 
     mark = secrets.token_hex(20).encode()
     client.write(b"$EOF:%b\r\n" % mark)

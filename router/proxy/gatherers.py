@@ -13,7 +13,6 @@ from typing import Final
 from node.command_table import CommandSpec
 from node.commands import commands_by_name
 from node.engine.proxy.forwarding import Client
-from router.dump.commands import DumpCommands
 from router.proxy import all_keys, fan_out, slot_commands
 from router.proxy.batches import Batches
 from router.proxy.command_routing import rule_of
@@ -28,20 +27,17 @@ JOINS_OF_READS: Final = frozenset(
 )
 
 
-def gatherers(scripts: Scripts, batches: Batches, dump: DumpCommands | None) -> dict[str, Gatherer]:
-    """By the name of each command that has one. `dump`: None unless the router answers for a drop-in's."""
+def gatherers(scripts: Scripts, batches: Batches) -> dict[str, Gatherer]:
+    """By the name of each command that has one."""
     table = {name: found for name, spec in commands_by_name().items() if (found := _by_row(spec))}
-    table |= {
-        "config|get": partial(gather_config, None if dump is None else dump.with_path),
+    return table | {
+        "config|get": gather_config,
         "exec": batches.send,
         "pfcount": slot_commands.gather_sketches,
         "scan": slot_commands.gather_scan,
         "script|exists": partial(_find_scripts, scripts),
         "script|load": partial(_load_script, scripts),
     }
-    if dump is not None:
-        table["lastsave"] = dump.gather_last_save
-    return table
 
 
 def _by_row(spec: CommandSpec) -> Gatherer | None:

@@ -103,8 +103,6 @@ class Monitoring:
         start: starts a task that may run as long as the router.
         data_commands: the names of the commands that use a database.
         siblings: None if this router shares no ports.
-    Attributes:
-        dump_fields: returns the fields of INFO persistence that describe a drop-in's dump.
     """
 
     def __init__(
@@ -130,7 +128,6 @@ class Monitoring:
         self._users = ClusterUserFigures(router, start)
         self._router = router
         self.loading = LoadingWatch(router)
-        self.dump_fields: Callable[[], dict[str, object]] = dict
         self._sibling_logs = None if siblings is None else SiblingLogs(siblings)
         self._siblings: SiblingFigures | None = None
         if siblings is not None:
@@ -239,7 +236,7 @@ class Monitoring:
                 "config_file" if question.hides_cluster else "grapevine_redis_conf": conf.path
             }
         if "persistence" in question.names and LOCAL not in question.names:
-            further["persistence"] = self.dump_fields() | {"loading": question.is_loading}
+            further["persistence"] = {"loading": question.is_loading}
         return further
 
     async def _report(

@@ -144,7 +144,6 @@ from node.network.boundary import boundary
 from node.network.endpoints import member_address
 from router.commands import SHOW_THE_ROLE
 from router.dump import sync
-from router.dump.commands import DumpCommands
 from router.failures import failed_shards
 from router.proxy import (
     all_keys,
@@ -288,10 +287,7 @@ class Proxy:
             on_statistics_reset=self._monitoring.reset_statistics,
             siblings=siblings,
         )
-        self._dump = DumpCommands.of(process_with(engine), self._primaries.reply, self._begin_task)
-        if self._dump is not None:
-            self._monitoring.dump_fields = self._dump.persistence_fields
-        ask_primaries = (self._dump or self._primaries).reply
+        ask_primaries = self._primaries.reply
         self._transactions = Transactions(pump, self._retries, self._batches, ask_primaries, self._monitoring)
         self.memcached = WholeCluster(config, self._primaries.ask_all, partial(all_keys.ask, self._retries))
         connection = ConnectionCommands(self.states, self._retries)
@@ -315,7 +311,7 @@ class Proxy:
             "watch": self._transactions.watch,
             "written_shards": self._confirmations.count_copies,
         }
-        self._gatherers = gatherers(self._scripts, self._batches, self._dump) | self._monitoring.gatherers()
+        self._gatherers = gatherers(self._scripts, self._batches) | self._monitoring.gatherers()
         self._watch_hot_keys(shares_ports=siblings is not None)
         config.on_change("tls-cluster", lambda _: self._route_anew(), now=False)
 
@@ -361,8 +357,6 @@ class Proxy:
         yield "grapevine_router_database", self._config.integer("router-database")
         yield "grapevine_split_batches", self._batches.count
         yield from self._crossslot.info_fields(self._engine.database_layout, splits=self._config.flag(SPLITS))
-        if self._dump is not None:
-            yield from self._dump.warning_fields()
 
     # --- clients connect and disconnect ---------------------------------------------------------------
 
@@ -474,8 +468,6 @@ class Proxy:
         async with trio.open_nursery() as nursery:
             self._start = nursery.start_soon
             nursery.start_soon(self.outages.run)
-            if self._dump is not None:
-                self._begin_task(self._dump.saver.follow_nodes)
             if self._has_port():
                 nursery.start_soon(self.loading.run)
             task_status.started()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 _OF_THE_ROUTER: Final = ("port", "tls-port", "bind", *UNIX_SOCKETS)
-_STAND_ALONE_NAMES: Final = frozenset(map(str.encode, (*_OF_THE_ROUTER, *OF_THE_LAUNCHER, "cluster-enabled")))
+_STAND_ALONE_NAMES: Final = frozenset(
+    map(str.encode, (*_OF_THE_ROUTER, *OF_THE_LAUNCHER, "cluster-enabled", "dir"))
+)
 
 
 def followed_conf(config: Config) -> ConfRecord | None:
@@ -46,20 +48,17 @@ def _stand_alone_values(config: Config) -> dict[str, str]:
     values = {name: config.show(name) or "" for name in _OF_THE_ROUTER}
     if (record := followed_conf(config)) is not None:
         values |= {name: record.own[name] for name in OF_THE_LAUNCHER}
+    if (siblings := Siblings.of(config)) is not None:  # in a node's, a backup job would find only one shard
+        values["dir"] = str(siblings.directory)
     return values | {"cluster-enabled": "no"}
 
 
-def gather_config(with_dump: Callable[[bytes], bytes] | None, client: Client, _words: list[bytes]) -> bool:
-    """The gatherer for CONFIG GET. `with_dump` gives a reply the path of a drop-in's dump."""
+def gather_config(client: Client, _words: list[bytes]) -> bool:
+    """The gatherer for CONFIG GET."""
 
-    def join(replies: list[bytes]) -> bytes | None:
+    def join(replies: list[bytes]) -> bytes:
         [reply] = replies
-        if hides_cluster(client):
-            reply = stand_alone_config(reply, process_of(client).config)
-        try:
-            return reply if with_dump is None else with_dump(reply)
-        except CommandError:  # the second attempt replies with it
-            return None
+        return stand_alone_config(reply, process_of(client).config) if hides_cluster(client) else reply
 
     slots = client.pool.links.routes.slots[:1]
     return bool(slots) and client.gather(slots, join)

@@ -1,6 +1,5 @@
 """A drop-in whose data is the name of a day, and the dumps of such data."""
 
-import shlex
 import shutil
 import subprocess
 from pathlib import Path
@@ -50,7 +49,7 @@ class DropIn:
         self.home = home
         self.directory = home / "cluster"
         self.old_dump = home / "dump.rdb"
-        self.own_dump = self.directory / "for-redis/dump.rdb"
+        self.marker = home / "dump.rdb.taken-over"
         self.original = dump_of_redis(self.old_dump, "move")
         self.configure()
 
@@ -59,12 +58,15 @@ class DropIn:
             "\n".join([f"port {self.port}", f"dir {self.home}", *lines, ""])
         )
 
+    @property
+    def words(self):
+        return ("up", "--drop-in", "--config", str(self.home / "redis.conf"), "--port", str(self.node_port))
+
     def run(self, *words):
         return grapevine(*words, "--dir", str(self.directory))
 
     def up(self, *options):
-        config = ("--config", str(self.home / "redis.conf"), "--port", str(self.node_port))
-        return self.run("up", "--detach", "--fork", "--drop-in", *config, *options)
+        return self.run(*self.words, "--detach", "--fork", *options)
 
     def start(self, *options):
         done = self.up(*options)
@@ -96,11 +98,14 @@ class DropIn:
         with Redis(port=self.port) as client:
             return client.info("persistence")
 
-    def obey_refusal(self, path):
-        """The start must leave this file alone, and name a command that works."""
-        content = path.read_bytes()
-        refused = self.up()
-        assert "run: grapevine" in refused.stderr, refused.stdout + refused.stderr
-        assert path.read_bytes() == content
-        done = grapevine(*shlex.split(refused.stderr.partition("run: grapevine")[2]), "--detach", "--fork")
-        assert done.returncode == 0, done.stderr
+    def refusal(self, *options):
+        """The message of a start that must refuse, and change no data."""
+        before = self._data()
+        done = self.up(*options)
+        assert done.returncode == 1, done.stdout + done.stderr
+        assert self._data() == before
+        return " ".join(done.stderr.split())
+
+    def _data(self):
+        files = (each for end in ("rdb", "aof") for each in self.home.rglob(f"*.{end}*"))
+        return {each: each.read_bytes() for each in files if each.is_file()}

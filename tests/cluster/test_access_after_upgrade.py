@@ -152,6 +152,7 @@ def test_tls_lines_keep_their_meaning(cluster):
     authority = Authority(cluster.folder, "ca")
     certificate, key = authority.vouch("server")
     files = (f"tls-cert-file {certificate}", f"tls-key-file {key}", f"tls-ca-cert-file {authority.file}")
+    cluster.old_options = ("--no-dump",)
     cluster.create(OLD, "port 0", f"tls-port {cluster.router[1]}", *files)
     cluster.access = {"ssl": True, "ssl_ca_certs": authority.file}
     cluster.access |= zip(("ssl_certfile", "ssl_keyfile"), authority.vouch("client"), strict=True)
@@ -173,6 +174,7 @@ def test_tls_lines_keep_their_meaning(cluster):
 def begin_upgrade(cluster, kind, launcher):
     """Leaves old processes, under a launcher that starts this version."""
     installed = cluster.folder / "installed"
+    cluster.old_options = ("--no-dump",)  # with a dump, it must be stopped and started
     create(cluster, kind, OLD.install(installed))
     NEW.install(installed)
     if launcher == "new-launcher":

@@ -134,7 +134,8 @@ def test_it_starts_from_a_log_once_and_keeps_its_shards_and_data(tmp_path):
     with RedisServer("--appendonly", "yes", "--appendfsync", "always") as old:
         _, directory = last(old.port, "SET a stale|SAVE|SET a logged|CONFIG GET dir")
         shutil.copytree(directory, tmp_path / "old")
-    (tmp_path / "redis.conf").write_text(f"dir {tmp_path / 'old'}\nappendonly yes\nrequirepass secret\n")
+    lines = f"port {old.port}\ndir {tmp_path / 'old'}\nappendonly yes\nrequirepass secret\n"
+    (tmp_path / "redis.conf").write_text(lines)
     home, options = tmp_path / "cluster", ("--drop-in", "--config", str(tmp_path / "redis.conf"))
 
     with launched(home, *options, "--port", "0"):

@@ -1,26 +1,27 @@
-"""Which copy of the data a drop-in starts with, on real files. test_data_choice.py walks all combinations."""
+"""Which data a drop-in starts with, on real processes. tests/deploy/drop_in has the cheaper cases."""
 
 import os
 import shutil
 import signal
 import subprocess
-from contextlib import ExitStack
 from unittest.mock import Mock
 
 import pytest
 
 from client.topology import Address
 from deploy.backups.restore import RestoreWish, restore
+from deploy.local.spawn import grapevine_argv
 from node.backups.restore_order import RestoreOrder
-from tests.cluster import two_versions
 from tests.cluster.asking import last
 from tests.cluster.dumping import DropIn, day_at, day_in, dump_of_redis, write_day
-from tests.cluster.local import kill_leftovers
-from tests.cluster.two_versions import NEW, OLD, needs_release
+from tests.cluster.killed_start import killed_starts
+from tests.cluster.local import grapevine, kill_leftovers
 from tests.support.oracle import RedisServer
 from tests.support.peers import SYSTEM, needs
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, needs(SYSTEM)]
+
+ALONE = ("--replicas", "0")
 
 
 @pytest.fixture
@@ -30,127 +31,206 @@ def drop_in(tmp_path):
     kill_leftovers(made.directory)
 
 
-def flip_a_bit(path):
-    content = bytearray(path.read_bytes())
-    content[-12] ^= 1
-    path.write_bytes(content)
+def write_log(drop_in, day, *options):
+    logging = ("--dir", str(drop_in.home), "--appendonly", "yes", "--appendfsync", "always")
+    with RedisServer(*logging, *options) as redis:
+        write_day(redis.port, day)
 
 
-def remove_directory(path):
-    shutil.rmtree(path.parent)
+def names_in(folder):
+    return {each.name for each in folder.iterdir()} - {"cluster", "redis.conf"}
+
+
+def test_a_takeover_leaves_nothing_old_for_redis_a_job_or_a_node(drop_in):
+    write_log(drop_in, "logged")
+    drop_in.configure("appendonly yes")
+    said = " ".join(drop_in.start().split())
+    assert "--to FILE.rdb" in said
+    assert "grapevine node" in said
+    assert day_at(drop_in.port) == "logged"
+    assert names_in(drop_in.home) == {
+        "appendonlydir.before-grapevine",
+        "dump.rdb.before-grapevine",
+        drop_in.marker.name,
+    }
+
+    refused = grapevine("node", str(drop_in.home / "redis.conf"), "--port", str(drop_in.port + 4))
+    assert refused.returncode == 1
+    assert f"delete {drop_in.marker}" in " ".join(refused.stderr.split())
+
+    write_day(drop_in.port, "back")
+    assert drop_in.run("backup", "--no-encryption", "--to", str(drop_in.old_dump)).returncode == 0
+    assert day_in(drop_in.old_dump) == "back"
+
+
+def test_after_a_trial_the_owner_chooses(drop_in):
+    trial = ("--router-port", str(drop_in.port + 4), *ALONE)
+    with RedisServer("--dir", str(drop_in.home)) as redis:
+        for _ in range(2):
+            assert "trial" in drop_in.start(*trial)
+            assert day_at(drop_in.port + 4) == "move"
+            drop_in.stop()
+            write_day(redis.port, "later")
+            assert last(redis.port, "SAVE") == "OK"
+        assert names_in(drop_in.home) == {"dump.rdb"}
+
+    assert f"--restore {drop_in.old_dump}" in drop_in.refusal()
+    options = ("--router-port", str(drop_in.port), "--restore", str(drop_in.old_dump))
+    drop_in.start(*options)
+    assert day_at(drop_in.port) == "later"
+    assert drop_in.marker.exists()
+
+    write_day(drop_in.port, "own")
+    drop_in.stop()
+    assert "--restore is not repeated" in drop_in.start(*options)
+    assert day_at(drop_in.port) == "own"
+
+
+@pytest.mark.parametrize("options", [(), ("--shards", "2", *ALONE, "--at-rest-encryption")])
+def test_a_log_that_redis_has_written_later_is_moved_away_or_restored(drop_in, options):
+    drop_in.configure("appendonly yes")
+    drop_in.start(*options)
+    log = drop_in.home / "appendonlydir"
+    for day, is_wanted in (("unwanted", False), ("wanted", True)):
+        write_day(drop_in.port, "own")
+        drop_in.stop()
+        write_log(drop_in, day, "--save", "")
+        assert f"--restore {log}" in drop_in.refusal()
+
+        if not is_wanted:
+            log.rename(drop_in.home / "away")
+        drop_in.start(*("--restore", str(log)) * is_wanted)
+        assert day_at(drop_in.port) == (day if is_wanted else "own")
+
+    drop_in.signal_all(signal.SIGKILL)
+    drop_in.start()
+    assert day_at(drop_in.port) == "wanted"
+
+
+def test_without_dir_the_marker_leads_to_the_data(drop_in, tmp_path_factory):
+    drop_in.start(*ALONE)
+    write_day(drop_in.port, "own")
+    drop_in.stop()
+
+    elsewhere = tmp_path_factory.mktemp("elsewhere")
+    words = grapevine_argv([*drop_in.words, "--detach"])
+    subprocess.run(words, cwd=elsewhere, capture_output=True, check=True)
+    assert day_at(drop_in.port) == "own"
+    assert list(elsewhere.iterdir()) == []
+    drop_in.stop()
+
+    first = drop_in.directory
+    drop_in.directory = drop_in.home / "moved"
+    assert f"--dir {first}" in drop_in.refusal()
+    drop_in.directory.rename(drop_in.home / "unused")
+    first.rename(drop_in.directory)
+    assert (
+        "which is gone"
+        in subprocess.run(words, cwd=elsewhere, capture_output=True, text=True, check=False).stderr
+    )
+
+    try:
+        drop_in.start()
+        assert day_at(drop_in.port) == "own"
+    finally:
+        drop_in.stop()
+
+
+def test_instances_may_share_a_dir_and_the_folder_of_their_logs(drop_in):
+    write_log(drop_in, "ours")
+    drop_in.configure("appendonly yes")
+    other = ("--dbfilename", "a.rdb", "--appendfilename", "a.aof", "--appendonly", "yes")
+    with RedisServer("--dir", str(drop_in.home), *other) as neighbour:
+        write_day(neighbour.port, "theirs")
+        assert "warning" not in drop_in.start(*ALONE)
+
+    assert day_at(drop_in.port) == "ours"
+    assert {each.name[:5] for each in (drop_in.home / "appendonlydir").iterdir()} == {"a.aof"}
 
 
 @pytest.mark.parametrize(
-    "options", [(), ("--replicas", "0", "--at-rest-encryption")], ids=["replica", "encrypted"]
+    "harm", [lambda path: path.write_bytes(b"REDIS"), lambda path: shutil.rmtree(path.parent)]
 )
-def test_the_dump_stands_in_for_the_nodes_files(drop_in, options):
-    drop_in.start(*options)
-    for harm in (flip_a_bit, os.unlink, remove_directory):
-        write_day(drop_in.port, harm.__name__)
-        drop_in.stop()
-        for path in drop_in.snapshots:
-            harm(path)
-        assert "the nodes have no usable data" in drop_in.start()
-        assert day_at(drop_in.port) == harm.__name__
-
-    write_day(drop_in.port, "last")
-    drop_in.stop()
-    assert "warning" not in drop_in.start()
-    assert day_at(drop_in.port) == "last"
-
-
-def test_a_damaged_log_gives_way_only_to_data_that_is_as_new(drop_in):
-    drop_in.configure("appendonly yes", "appendfsync always")
-    drop_in.start()
-    logs = [each.with_name("appendonlydir") for each in drop_in.snapshots]
-    write_day(drop_in.port, "logged")
-    assert last(drop_in.port, "SET a 1|WAITAOF 1 1 0") == [1, 1]
-    drop_in.signal_all(signal.SIGKILL)
-
-    (logs[0] / "appendonly.aof.manifest").write_text("nonsense")
-    assert f"{logs[0]} is kept as" in drop_in.start()
-    assert day_at(drop_in.port) == "logged"
-    drop_in.stop()
-    assert "is kept as" not in drop_in.start()
-    drop_in.signal_all(signal.SIGKILL)
-
-    for log in logs:
-        flip_a_bit(max(log.glob("*.base.rdb")))
-    assert "To start with the last snapshot" in drop_in.up().stderr
-
-
-@pytest.mark.parametrize("filler", [b"\0", b"x"], ids=["hole", "garbage"])
-def test_damage_in_the_middle_of_the_only_log_costs_nothing_after_a_stop(drop_in, filler):
-    drop_in.configure("appendonly yes", "appendfsync always")
-    drop_in.start("--replicas", "0")
-    for day in range(100):
-        write_day(drop_in.port, day)
+def test_a_backup_replaces_the_nodes_damaged_files(drop_in, harm):
+    drop_in.start("--shards", "2", *ALONE)
+    write_day(drop_in.port, "saved")
+    drop_in.fetch_dump(backup := drop_in.home / "backup.rdb")
     drop_in.stop()
 
-    with max(drop_in.directory.glob("node-*/*/*.incr.aof")).open("r+b") as file:
-        file.seek(2000)
-        file.write(filler * 500)
-    assert "appendonlydir is kept as" in drop_in.start()
-    assert day_at(drop_in.port) == "99"
+    harm(drop_in.snapshots[0])
+    assert drop_in.up().returncode == 1
+    drop_in.start("--restore", str(backup))
+    assert day_at(drop_in.port) == "saved"
 
 
 def test_forming_anew_is_repeated_after_a_failure(drop_in):
-    drop_in.start("--replicas", "0")
-    write_day(drop_in.port, "later")
+    drop_in.start("--shards", "2", *ALONE)
     drop_in.stop()
+    dump_of_redis(backup := drop_in.home / "backup.rdb", "restored")
     obstacle = drop_in.snapshots[0].with_name("dump.rdb.new")
-    remove_directory(obstacle)
+    shutil.rmtree(obstacle.parent)
     obstacle.mkdir(parents=True)
 
-    assert "cannot load" in drop_in.up().stderr
+    assert "cannot load" in drop_in.up("--restore", str(backup)).stderr
     obstacle.rmdir()
-    assert drop_in.run("up", "--detach").returncode == 0
-    assert day_at(drop_in.port) == "later"
+    assert "add --restore" in drop_in.refusal()
+    drop_in.start("--restore", str(backup))
+    assert day_at(drop_in.port) == "restored"
 
 
-@pytest.mark.parametrize("shards", ["1", "2"])
-def test_a_fetched_dump_in_the_dumps_place_counts_as_a_save(drop_in, shards):
-    drop_in.old_dump.unlink()
-    drop_in.start("--replicas", "0", "--shards", shards)
-    write_day(drop_in.port, "first")
-    drop_in.fetch_dump(backup := drop_in.home / "backup")
-    write_day(drop_in.port, "fetched")
-    drop_in.fetch_dump(drop_in.old_dump)
-    write_day(drop_in.port, "stopped")
+def test_a_backup_that_cannot_be_loaded_costs_no_data(drop_in):
+    drop_in.start(*ALONE)
+    backup = drop_in.home / "backup.rdb"
     drop_in.stop()
-    assert "warning" not in drop_in.start()
-    assert day_at(drop_in.port) == "stopped"
-    assert list(drop_in.home.glob("dump.rdb.*")) == []
+    backup.write_bytes(drop_in.original[:-20])
+    assert "leave --restore out" in drop_in.refusal("--restore", str(backup))
 
-    write_day(drop_in.port, "unsaved")
-    drop_in.fetch_dump(drop_in.old_dump)
-    drop_in.signal_all(signal.SIGKILL)
+    with RedisServer("--databases", "32") as redis:
+        _, folder = last(redis.port, "SELECT 31|SET a 1|SAVE|CONFIG GET dir")
+        shutil.copy(f"{folder}/dump.rdb", backup)
+    assert drop_in.up("--restore", str(backup)).returncode == 1
     drop_in.start()
-    assert day_at(drop_in.port) == "unsaved"
-
-    drop_in.stop()
-    shutil.copy(backup, drop_in.old_dump)
-    drop_in.start()
-    assert day_at(drop_in.port) == "first"
+    assert day_at(drop_in.port) == "move"
 
 
-def test_a_new_directory_takes_the_dump_until_redis_writes_its_log_again(drop_in):
-    logging = ("--dir", str(drop_in.home), "--appendonly", "yes", "--appendfsync", "always")
-    with RedisServer(*logging) as redis:
-        write_day(redis.port, "move")
-    drop_in.configure("appendonly yes")
-    for before, day in (("move", "second"), ("second", "third")):
-        drop_in.start("--replicas", "0")
-        assert day_at(drop_in.port) == before
-        write_day(drop_in.port, day)
+def test_a_log_that_was_turned_off_does_not_return(drop_in):
+    before = "move"
+    for day, lines in (("first", ["appendonly yes"]), ("second", []), ("third", ["appendonly yes"])):
+        drop_in.configure(*lines)
+        drop_in.start(*ALONE)
+        assert (day_at(drop_in.port), drop_in.info()["aof_enabled"]) == (before, len(lines))
+        write_day(drop_in.port, before := day)
         drop_in.stop()
-        drop_in.directory = drop_in.home / day
 
-    with RedisServer(*logging) as redis:
-        write_day(redis.port, "back")
-    refusal = drop_in.up().stderr
-    assert f"--restore {drop_in.old_dump}" in refusal
-    assert f"--restore {drop_in.home}/appendonlydir" in refusal
+
+@pytest.mark.parametrize("lines", [['save ""'], ["appendonly yes"]], ids=["no rules", "log"])
+def test_a_takeover_may_be_killed_at_any_step(drop_in, lines):
+    drop_in.configure(*lines)
+    if has_log := "appendonly yes" in lines:
+        write_log(drop_in, "logged")
+
+    for _ in killed_starts(drop_in.home, [*drop_in.words, *ALONE, "--dir", drop_in.directory], at_least=5):
+        drop_in.start(*ALONE)
+        assert day_at(drop_in.port) == ("logged" if has_log else "move")
+        assert {"dump.rdb", "appendonlydir"}.isdisjoint(names_in(drop_in.home))
+        assert drop_in.marker.exists()
+        assert drop_in.has_file_with(drop_in.original) or has_log
+
+
+@pytest.mark.parametrize("repeats", [True, False])
+def test_a_restore_may_be_killed_at_any_step(drop_in, repeats):
+    drop_in.start("--shards", "2", *ALONE)
+    drop_in.stop()
+    source = drop_in.old_dump if repeats else drop_in.home / "backup.rdb"
+    dump_of_redis(source, "restored")
+    options = ("--restore", str(source))
+
+    days = []
+    for _ in killed_starts(drop_in.home, [*drop_in.words, *options, "--dir", drop_in.directory], at_least=4):
+        drop_in.start(*options * repeats)
+        days.append(day_at(drop_in.port))
+    assert days == sorted(days)
+    assert set(days) == ({"restored"} if repeats else {"move", "restored"})
 
 
 def test_the_same_command_restores_once(drop_in):
@@ -164,19 +244,6 @@ def test_the_same_command_restores_once(drop_in):
         drop_in.stop()
         assert "--restore is not repeated" in drop_in.start(*options)
         assert day_at(drop_in.port) == day
-
-
-@pytest.mark.parametrize("replicas", ["0", "1"])
-def test_a_router_that_has_moved_is_no_member_elsewhere(drop_in, replicas):
-    drop_in.start("--replicas", replicas)
-    moved = ("up", "--detach", "--drop-in", "--router-port", str(drop_in.port + 4))
-    for _ in range(2):
-        drop_in.stop()
-        for path in drop_in.snapshots:
-            path.unlink()
-        assert drop_in.run(*moved).returncode == 0
-        assert day_at(drop_in.port + 4) == "move"
-    assert len(list(drop_in.directory.glob("router-*"))) == 1
 
 
 def test_every_port_answers_loading_during_a_restore(drop_in):
@@ -194,47 +261,3 @@ def test_every_port_answers_loading_during_a_restore(drop_in):
     assert {each.split()[0] for each in replies} == {"LOADING"}
     assert [last(port, "PING") for port in ports] == ["PONG"] * 3
     assert day_at(drop_in.port) == "restored"
-
-
-def test_the_dump_can_be_turned_off_and_on(drop_in):
-    drop_in.start("--replicas", "0")
-    drop_in.stop()
-    for day, options in (("off", ["--no-dump"]), ("still", [])):
-        assert "dump     none" in drop_in.start(*options)
-        write_day(drop_in.port, day)
-        assert last(drop_in.port, "SAVE") == "OK"
-        drop_in.stop()
-        assert not drop_in.old_dump.exists()
-
-    drop_in.start("--dump")
-    drop_in.stop()
-    assert day_in(drop_in.old_dump) == "still"
-
-
-def test_it_takes_over_beside_a_redis_with_another_dbfilename(drop_in):
-    with RedisServer("--dir", str(drop_in.home), "--dbfilename", "other.rdb"):
-        assert "warning" not in drop_in.start("--replicas", "0")
-
-
-@needs_release
-def test_a_directory_of_the_last_release_follows_the_same_rule(tmp_path):
-    with ExitStack() as stack:
-        server = two_versions.DropIn(stack, tmp_path / "redis", replicas=0)
-        port, dump, export = server.router[1], server.folder / "dump.rdb", tmp_path / "export.rdb"
-        dump_of_redis(export, "export")
-        server.create(OLD, options=("--keep-dump-path", "--restore", export))
-        write_day(port, "fetched")
-        subprocess.run(["redis-cli", "-p", str(port), "--rdb", dump], capture_output=True, check=True)
-        write_day(port, "later")
-
-        assert "--restore is not repeated" in server.cold_start(NEW)
-        assert day_at(port) == "later"
-        assert day_in(dump) == "later"
-
-        server.run(NEW, "down")
-        server.create(OLD)
-        write_day(port, "back")
-        server.run(OLD, "down")
-        next(server.home.glob("node-*/dump.rdb")).unlink()
-        server.up(NEW)
-        assert day_at(port) == "back"

@@ -146,8 +146,8 @@ def test_a_rolling_restart_follows_deleted_lines(server):
 def test_a_start_that_keeps_clients_out_gets_the_routers_vote(server):
     server.up(options=("--replicas", "0", "--no-restart"))
     server.ask("SET a saved|SAVE")
-    dump = server.conf.with_name("dump.rdb")
-    copy = dump.read_bytes()
+    backup = server.conf.with_name("backup.rdb")
+    backup.write_bytes((server.home / f"node-{server.ports[0]}" / "dump.rdb").read_bytes())
     server.ask("SET a later")
 
     send_signal(
@@ -156,8 +156,7 @@ def test_a_start_that_keeps_clients_out_gets_the_routers_vote(server):
     wait_until(lambda: not is_alive(node))
     server.run("down")
 
-    dump.write_bytes(copy)
-    server.up("user bob on >b ~* +@all")
+    server.up("user bob on >b ~* +@all", options=("--restore", str(backup)))
     assert server.ask("AUTH bob b|GET a") == "saved"
     server.run("status")
 
@@ -172,7 +171,7 @@ def test_shutdown_saves_after_clients_have_changed_the_members_password(server):
     )
 
     server.shut_down(server.port, "two")
-    assert b"precious" in server.conf.with_name("dump.rdb").read_bytes()
+    assert b"precious" in (server.home / f"node-{server.ports[0]}" / "dump.rdb").read_bytes()
 
 
 def test_shutdown_save_at_a_router_that_ends_alone(server):

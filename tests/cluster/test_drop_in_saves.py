@@ -1,8 +1,9 @@
-"""A drop-in's save encodes the data once, shows one moment, and ends under load."""
+"""A drop-in's saves are those of its nodes, and end under load."""
 
 import signal
 import socket
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
@@ -13,7 +14,7 @@ from bench.harness.probe import Probe
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
 from tests.cluster.asking import ask, last
-from tests.cluster.dumping import DropIn, day_at, day_in, write_day
+from tests.cluster.dumping import DropIn, day_at, write_day
 from tests.cluster.local import kill_leftovers
 from tests.support.peers import SYSTEM, needs
 from tests.support.redis_files import redis_on
@@ -53,58 +54,39 @@ def counts_at(port):
     return [int(each or 0) for each in ask(port, COUNTERS)[1::2]]
 
 
-def dumped_counts(drop_in):
-    with redis_on(drop_in.old_dump) as port:
+@pytest.mark.parametrize("shards", ["1", "3"])
+def test_a_fetched_dump_shows_one_moment(drop_in, shards):
+    drop_in.start("--shards", shards, "--replicas", "0")
+    with counting(drop_in.port):
+        wait_until(lambda: all(counts_at(drop_in.port)))
+        drop_in.fetch_dump(fetched := drop_in.home / "fetched")
+
+    with redis_on(fetched) as port:
         counts = counts_at(port)
     assert counts == sorted(counts, reverse=True)
-    assert counts[0] - counts[-1] <= 1
-    return counts
+    assert counts[0] - counts[-1] <= 1 <= counts[-1]
 
 
-def wait_for_dumps(drop_in, count):
-    saves = drop_in.info()["rdb_saves"]
-    wait_until(lambda: drop_in.info()["rdb_saves"] >= saves + count)
+def test_save_concerns_the_nodes_and_a_job_finds_no_file(drop_in):
+    drop_in.start("--shards", "2", "--replicas", "0")
+    write_day(drop_in.port, "saved")
+    assert last(drop_in.port, "SAVE") == "OK"
+    assert last(drop_in.port, "CONFIG GET dir") == ["dir", str(drop_in.directory)]
+    assert [*drop_in.home.glob("dump.rdb"), *drop_in.directory.glob("dump.rdb")] == []
 
-
-@pytest.mark.parametrize("shards", ["1", "3"])
-def test_the_dump_shows_one_moment_and_a_start_after_a_crash_has_all_of_it(drop_in, shards):
-    drop_in.start("--shards", shards, "--replicas", "0")
-    with counting(drop_in.port), Redis(port=drop_in.port) as client:
-        client.config_set("save", "1 1")
-        wait_for_dumps(drop_in, 2)
-        client.config_set("save", "3600 1")
-        dumped_counts(drop_in)
-        assert client.save()
-
-    dumped = dumped_counts(drop_in)
-    drop_in.signal_all(signal.SIGKILL)
-    drop_in.start()
-    assert counts_at(drop_in.port) == dumped != [0] * 16
-
-
-def test_the_replica_links_the_file_of_its_primary_and_copies_it_at_a_stop(drop_in):
-    drop_in.configure("save 1 1")
-    drop_in.start()
-    first, second = drop_in.snapshots
-    write_day(drop_in.port, "monday")
-    wait_until(lambda: day_in(drop_in.old_dump) == "monday" and first.samefile(second))
-    assert drop_in.old_dump.stat().st_nlink == 1
+    before = last(drop_in.port, "LASTSAVE")
+    wait_until(lambda: time.time() > before + 1)
+    assert last(drop_in.port, "MULTI|BGSAVE|EXEC") == ["Background saving started"]
+    wait_until(lambda: last(drop_in.port, "LASTSAVE") > before)
 
     drop_in.signal_all(signal.SIGKILL)
-    first.unlink()
-    drop_in.old_dump.unlink()
     drop_in.start()
-    assert day_at(drop_in.port) == "monday"
+    assert day_at(drop_in.port) == "saved"
 
-    ask(drop_in.port, "CONFIG SET repl-ping-replica-period 1")
-    write_day(drop_in.port, "tuesday")
-    drop_in.stop()
-    assert not first.samefile(second)
-    assert first.read_bytes() == second.read_bytes()
-    assert day_in(drop_in.old_dump) == "tuesday"
-
+    assert last(drop_in.port, "FLUSHALL") == "OK"
+    drop_in.signal_all(signal.SIGKILL)
     drop_in.start()
-    assert day_at(drop_in.port) == "tuesday"
+    assert day_at(drop_in.port) is None
 
 
 @needs("cc")
@@ -118,8 +100,9 @@ def test_a_save_under_full_load_ends(drop_in, tmp_path):
             assert client.save()
         assert writers.end_phase("save").sets.count > 0
 
-    with redis_on(drop_in.old_dump) as port:
-        assert last(port, "DBSIZE") == load["keys"] + 1
+    drop_in.signal_all(signal.SIGKILL)
+    drop_in.start()
+    assert last(drop_in.port, "DBSIZE") == load["keys"] + 1
 
 
 @pytest.mark.parametrize("how", ["SIGTERM", "SHUTDOWN"])
@@ -149,4 +132,5 @@ def test_the_last_save_waits_for_no_client(drop_in, how):
         wait_until(lambda: not is_alive(launcher))
 
     assert "was killed" not in (drop_in.directory / "launcher.log").read_text()
-    assert day_in(drop_in.old_dump) == "monday"
+    drop_in.start()
+    assert day_at(drop_in.port) == "monday"

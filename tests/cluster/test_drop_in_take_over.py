@@ -47,7 +47,7 @@ class TakeOver:
         self.dump = folder / "dump.rdb"
         conf = folder / "redis.conf"
         conf.write_text(f"port {self.port}\ndir {folder}\n")
-        self.words = ["up", "--drop-in", "--config", str(conf), "--keep-dump-path"]
+        self.words = ["up", "--drop-in", "--config", str(conf)]
         self.words += ["--port", str(self.primary), "--dir", str(self.home)]
 
     def up(self, *options):

@@ -42,45 +42,6 @@ def said(server, *words, status=0):
     return " ".join(server.run(NEW, *words, status=status).split())
 
 
-def test_the_dump_gives_way_and_returns(server):
-    dump = server.folder / "dump.rdb"
-    server.create(NEW)
-    write(server, 10)
-    assert server.ask("SAVE") is True
-
-    ballast = leave(server, 15)  # the node and the dump must take turns
-    before = dump.stat().st_ino
-    assert server.ask("SAVE") is True
-    assert dump.stat().st_ino != before
-
-    ballast.unlink()
-    ballast = leave(server, 4)
-    server.wait(lambda: not dump.exists(), "the dump to give way")
-    assert [server.ask(each) for each in ("SAVE", "SET a 1")] == [True, True]
-    assert "--no-dump" in said(server, "status")
-
-    assert "MB for the dump" in server.cold_start(NEW)
-    assert [server.ask(each) for each in ("SAVE", "DBSIZE")] == [True, 81]
-    assert not dump.exists()
-
-    ballast.unlink()
-    assert server.ask("SAVE") is True
-    assert dump.exists()
-    assert "--no-dump" not in said(server, "status")
-
-
-def test_the_dump_gives_way_to_data_that_has_outgrown_its_last_snapshot(server):
-    server.create(NEW)
-    write(server, 10)
-    assert server.ask("SAVE") is True
-    leave(server, 12)
-    write(server, 16)
-
-    server.ask("SAVE")
-    server.wait(lambda: server.ask("SAVE") is True, "room for the node's snapshot")
-    assert server.ask("SET a 1") is True
-
-
 def save_with_redis(server):
     with RedisServer("--dir", str(server.folder)) as peer, redis.Redis(port=peer.port) as client:
         client.set("large", os.urandom(10 * MB))
@@ -92,7 +53,7 @@ def test_a_tight_take_over_that_fails_leaves_redis_its_dump(server):
     leave(server, 25)
 
     port = free_port()
-    options = ("--keep-dump-path", "--sentinel-port", port)
+    options = ("--sentinel-port", port)
 
     with ThreadPoolExecutor() as pool:
         start = pool.submit(server.create, NEW, "shutdown-on-sigterm nosave", options=options)
@@ -110,22 +71,20 @@ def test_a_tight_take_over_leaves_no_old_data_for_the_backup_job(server):
     save_with_redis(server)
     leave(server, 25)
 
-    assert "there is no room" in server.create(NEW, options=("--keep-dump-path",))
+    server.create(NEW)
     assert [server.ask(each) for each in ("SET a 1", "SAVE")] == [True, True]
-    assert [each.name for each in server.folder.glob("dump*")] == ["dump.rdb.before-grapevine"]
+    assert {each.suffix for each in server.folder.glob("dump*")} == {".before-grapevine", ".taken-over"}
 
 
 @needs_release
 def test_an_upgrade_without_room_stops_before_it_changes_anything(server, tmp_path):
+    server.old_options = ("--no-dump",)
     server.create(OLD.install(tmp_path / "installed"))
     write(server, 10)
     assert server.ask("SAVE") is True
     NEW.install(tmp_path / "installed")
     pids = server.field("process_id")
 
-    dump = server.home / "for-redis/dump.rdb"
-    leave(server, 4)
-    server.wait(lambda: not dump.exists(), "the dump to give way")  # its room would do for the restart
     ballast = leave(server, 4)
     assert "has 4.0 MB of space. Nothing was restarted" in said(server, "restart", status=1)
     assert server.field("process_id") == pids

@@ -164,7 +164,9 @@ class Members:
 
 
 class DropIn(Members):
-    """The cluster of `up --drop-in --config`."""
+    """The cluster of `up --drop-in --config`. Only the last release gets `old_options`."""
+
+    old_options = ()
 
     def __init__(self, stack, folder, replicas=1):
         *nodes, router = ((LOCAL_HOST, port) for port in free_ports(replicas + 2))
@@ -186,9 +188,8 @@ class DropIn(Members):
 
     def up(self, version):
         """Always with the same words, as in a unit file."""
-        return self.run(
-            version, "up", "--drop-in", "--detach", "--config", self.conf, *self._shape, *self._options
-        )
+        options = (*self._options, *self.old_options) if version.number == OLD.number else self._options
+        return self.run(version, "up", "--drop-in", "--detach", "--config", self.conf, *self._shape, *options)
 
     def cold_start(self, version):
         self.run(NEW, "down")

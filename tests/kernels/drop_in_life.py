@@ -94,7 +94,7 @@ class DropIn:
             assert client.wait(1, 20_000) == 1
             assert client.info("everything")["used_memory_rss"] > 0
             assert client.save()
-        assert self.config.with_name("dump.rdb").read_bytes().startswith(b"REDIS")
+        assert next(self.directory.glob("node-*/dump.rdb")).read_bytes().startswith(b"REDIS")
 
     def lose_launcher(self):
         """The next launcher has no record of the processes, and must find them by their locks."""

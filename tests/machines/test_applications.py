@@ -131,7 +131,7 @@ def test_from_one_machine_to_three_and_back(site, request, has_password):
     ]
     (station.home / "redis.conf").write_text("\n".join(lines))
     station.succeeds(
-        "grapevine up --drop-in --config redis.conf --keep-dump-path --detach",
+        "grapevine up --drop-in --config redis.conf --detach",
         f"export REDISCLI_AUTH={PASSWORD}\n" * has_password,
         "redis-cli config set notify-keyspace-events Ex; redis-cli namespace set made PREFIX made:",
         """redis-cli -n 3 eval "for i = 1, 30000 do redis.call('set', i, i) end" 0""",
@@ -238,7 +238,7 @@ def test_an_application_keeps_its_socket_and_its_tls_port(site, request):
     (station.home / "inside.conf").write_text("\n".join(lines).replace(from_outside, path))
     station.run(
         "cp own/tls/{ca.crt,node.*} .; ssh root@10.0.0.4 install -d -o daemon -g daemon /run/redis\n"
-        "grapevine up --drop-in --config redis.conf --keep-dump-path --detach"
+        "grapevine up --drop-in --config redis.conf --detach"
     )
     tls = "ssl_ca_certs=ca.crt&ssl_certfile=node.crt&ssl_keyfile=node.key"
     urls = (LOCAL_URL, f"unix://:{PASSWORD}@{from_outside}", f"rediss://:{PASSWORD}@localhost:6443?{tls}")

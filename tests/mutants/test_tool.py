@@ -107,7 +107,7 @@ def test_targets_and_accepted_survivors_exist():
         assert re.search(rf"def {function}[(\[]", (ROOT / module).read_text()), name
 
 
-@pytest.mark.parametrize("folder", ["deploy/backups", "router/dump"])
+@pytest.mark.parametrize("folder", ["deploy/backups", "deploy/drop_in", "router/dump"])
 def test_every_module_that_guards_the_data_is_a_target(folder):
     modules = {str(each.relative_to(ROOT)) for each in (ROOT / folder).glob("[!_]*.py")}
     assert modules - read_targets().keys() == set()

@@ -180,8 +180,7 @@ class FollowedConf:
         nodes = list(map(plan.process_directory, plan.nodes()))
         has_snapshot = any((each / snapshot).is_file() for each in nodes)
 
-        # A drop-in's nodes write a last snapshot even without `save` rules, for its dump.
-        ends_with_snapshot = known.kind is ClusterKind.DROP_IN or saves_at_stop(values | {"appendonly": "no"})
+        ends_with_snapshot = saves_at_stop(values | {"appendonly": "no"})
         return Stored(
             has_snapshot=has_snapshot,
             has_log=any((each / folder / f"{log}.manifest").is_file() for each in nodes),

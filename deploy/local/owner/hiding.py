@@ -20,7 +20,7 @@ class Stored:
         has_snapshot, has_log: a node has such a file, by the name that it has used so far.
         is_snapshot_current: the last stop has left snapshots with all that the logs have.
         follows_names: the start renames the files after `dbfilename` and `appenddirname`.
-        skips_old_log: the start sets a log aside that a snapshot has overtaken.
+        skips_old_log: the nodes skip a log that a snapshot has overtaken.
         appendonly: the cluster's setting, which overrides the configuration; '' if it has none.
     """
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from client.topology import EndpointPorts
-from deploy.local.drop_in import PRESET, data_of_redis, port_of_redis, with_preset
+from deploy.local.drop_in import PRESET, port_of_redis, with_preset
 from deploy.local.plan import PlanError
 from deploy.local.shared_settings import by_key
 from deploy.local.wanted_cluster import UpOptions, resolve
@@ -57,26 +57,6 @@ def test_the_router_is_known_by_its_tls_port():
     assert port_of_redis(Config()) == 6379
     secure = Config.load(None, ["port=0", "tls-port=6390"])
     assert port_of_redis(secure) == 6390
-
-
-def test_a_stale_snapshot_never_stands_in_for_a_log(tmp_path):
-    def data(appendonly):
-        return data_of_redis(Config.load(None, [f"dir={tmp_path}", f"appendonly={appendonly}"]))
-
-    assert data("no") == []
-    (tmp_path / "dump.rdb").touch()
-    (tmp_path / "appendonly.aof").touch()
-    with pytest.raises(PlanError, match="before version 7"):
-        data("yes")
-
-    (tmp_path / "appendonlydir").mkdir()
-    (tmp_path / "appendonlydir/appendonly.aof.manifest").touch()
-    assert (data("no")[0], data("yes")[0]) == (tmp_path / "dump.rdb", tmp_path / "appendonlydir")
-
-
-def test_a_missing_directory_is_no_redis_without_data(tmp_path):
-    with pytest.raises(PlanError, match="cannot look for Redis's data"):
-        data_of_redis(Config.load(None, [f"dir={tmp_path}/unmounted"]))
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from client.errors import Failed, NotYet, Occupied
+from client.errors import Failed, NotYet
 from node.memory.guests import is_guest
 from router.dump.child import run_in_child
 
@@ -38,22 +38,22 @@ async def test_a_child_that_cannot_prepare_itself_says_why_and_ends(capfd, monke
     assert "ZeroDivisionError" in capfd.readouterr().err
 
 
-async def test_a_failure_of_a_type_that_is_not_named_is_a_plain_one():
+async def test_a_special_failure_becomes_a_plain_one():
     async def work():
         raise NotYet("later")
 
     with pytest.raises(Failed, match=r"^later$") as raised:
-        await run_in_child(work, [], failures=[Occupied])
+        await run_in_child(work, [])
     assert raised.type is Failed
 
 
-@pytest.mark.parametrize("error", [Failed("no"), NotYet("later"), OSError(errno.ENOSPC, "full")])
+@pytest.mark.parametrize("error", [Failed("no"), OSError(errno.ENOSPC, "full")])
 async def test_a_failure_keeps_its_type_and_text(error):
     async def work():
         raise error
 
     with pytest.raises(type(error)) as raised:
-        await run_in_child(work, [], failures=[NotYet])
+        await run_in_child(work, [])
     assert (raised.type, raised.value.args) == (type(error), error.args)
 
 
