@@ -63,10 +63,9 @@ async def test_one_at_another_port_is_asked_for_its_file(
     assert await trio.to_thread.run_sync(is_redis_running, redis, {free_port()}, password) == is_running
 
 
-@pytest.mark.parametrize(("name", "is_running"), [("dump.rdb", True), ("other.rdb", False)])
-async def test_a_stand_alone_node_is_found(tmp_path, nursery, redis, name, is_running):
-    _, address = await start_node(nursery, tmp_path, f"dbfilename={name}", f"dir={tmp_path}")
-    assert await trio.to_thread.run_sync(is_redis_running, redis, {address.port}, "") == is_running
+async def test_a_stand_alone_node_is_found_by_its_lock(tmp_path, nursery, redis):
+    await start_node(nursery, tmp_path, f"dir={tmp_path}")
+    assert is_redis_running(redis, (), "")
 
 
 @pytest.mark.parametrize("told", ["dir", "dbfilename"])
