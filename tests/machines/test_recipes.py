@@ -24,7 +24,6 @@ ELSEWHERE = {
     ("monitoring", "Status"): "a synopsis",
     ("one-machine", "A cluster"): "a synopsis",
     ("one-machine", "Single processes"): "a synopsis",
-    ("one-machine", "systemd and containers"): "it compiles the engine; test_page.py starts the same units",
     ("rate-limits", "Rate limits"): "tests/cluster/test_top.py runs both commands",
     ("systemd", "Install"): "it compiles the engine; test_apply.py installs a wheel in the same way",
     ("top", "Closing connections"): "tests/cluster/test_top.py runs it from the page",

@@ -8,7 +8,7 @@ import pytest
 
 from chaos.hosts import HUB, ip, name
 from tests.cluster.namespaces import machines
-from tests.cluster.two_versions import OLD
+from tests.cluster.two_versions import OLD, needs_release
 from tests.machines.machine import (
     COPY_REDIS_UNIT,
     PYTHON_FOLDER,
@@ -198,6 +198,48 @@ def test_the_node_grows_into_a_drop_in(host):
     outlives_restarts(host, "up --drop-in")
     assert host.show("Id", "grapevine-drop-in") == ["redis-server.service"]
 
+    host.run(*blocks("systemd", "Leaving the drop-in"), *blocks("systemd", "Back to Redis"))
+    host.run(f"systemctl start {' '.join(DEPENDENCIES)}")
+    host.check("bin/redis-server")
+
+
+@needs_release
+@pytest.mark.parametrize("keeps_cluster", [True, False])
+def test_both_ways_on_from_the_unit_of_the_last_release(host, keeps_cluster):
+    """Redis's AOF stays behind in its `dir`, and lacks the writes since the move."""
+    host.start_redis("appendonly yes")
+    host.install("released")
+    host.run(
+        f"cp /opt/released/deploy/grapevine-drop-in.service {UNITS}",
+        "systemctl disable --now redis-server && systemctl enable --now grapevine-drop-in",
+    )
+    host.check_data()
+
+    # The old unit is refused once, and tells both ways.
+    host.run("systemctl stop grapevine-drop-in")
+    host.install("checkout")
+    refusal = host.run(
+        "! systemctl start grapevine-drop-in; journalctl --sync; journalctl -u grapevine-drop-in"
+    )
+    assert "grapevine node" in refusal
+    assert "grapevine backup" in refusal
+    assert host.show("ActiveState", "grapevine-drop-in") == ["failed"]
+
+    host.run(*blocks("systemd", "From the unit of 0.13"))
+    if keeps_cluster:
+        host.run(*blocks("systemd", "The drop-in"))
+        program, job = "up --drop-in", "redis-cli --rdb /tmp/copy.rdb"
+    else:
+        host.run(*blocks("systemd", "The node"))
+        program, job = "grapevine.py node", "redis-cli save; cp /var/lib/redis/dump.rdb /tmp/copy.rdb"
+    host.start_applications()
+    host.check(program)
+    host.reboot()
+    host.check(program)
+
+    assert f"{KEYS + 1} keys read" in host.run(job, "redis-check-rdb /tmp/copy.rdb")
+    assert (host.machine.root / "var/lib/redis/dump.rdb").exists() != keeps_cluster
+
 
 def test_units_with_other_names(host):
     """Valkey's package and Fedora's are Debian's Redis here, with their names and paths."""
@@ -244,6 +286,20 @@ def describe_cluster(station, **more):
         machines=["10.0.0.2"], app_hosts=["10.0.0.1"], drop_in=True, router_port=6380, shards=1, replicas=0,
         password_file="password", source="redis://10.0.0.1:6379", **more,
     )  # fmt: skip
+
+
+def follow_back(host):
+    """The old drop-in takes the cluster's data, and stops."""
+    host.write("/tmp/cluster/tls/ca.crt", (host.station.home / "cluster/tls/ca.crt").read_text())
+    values = {
+        "grapevine ": "runuser -u redis -- grapevine ", ".cluster": "/var/lib/grapevine-drop-in",
+        "10.0.0.1": "10.0.0.2", "ssh root@10.0.0.4 ": "",
+    }  # fmt: skip
+    host.run(
+        "cd /tmp; export GRAPEVINE_SOURCE_AUTH=secret",
+        *blocks("three-machines", "Go back", values),
+        "runuser -u redis -- grapevine down --dir /var/lib/grapevine-drop-in",
+    )
 
 
 @pytest.mark.parametrize("source", ["redis", "node", "drop-in"])
@@ -300,9 +356,17 @@ def test_a_switch_stops_no_application_and_the_old_server_stays_stopped(host, ne
         host.run("rm /test-units/redis-server.service")
         host.reboot("redis-server", "grapevine-router@6380")
         check()
-    if source != "drop-in":
-        host.run(*blocks("systemd", "Back from other machines"))
-        host.check("bin/redis-server" if source == "redis" else "grapevine.py node")
+
+    fetch, start = blocks("systemd", "Back from other machines")
+    if source == "drop-in":
+        follow_back(host)
+    else:
+        host.run(fetch)
+    host.run(start)
+    program = {"redis": "bin/redis-server", "node": "grapevine.py node", "drop-in": "up --drop-in"}[source]
+    host.check(program)
+    host.reboot()
+    host.check(program)
 
 
 def test_a_node_with_a_file_of_its_own(host):
