@@ -20,6 +20,8 @@ CACHE = ("maxmemory 1gb", "maxmemory-policy allkeys-lru")
 class Contained(DropIn):
     """Its commands run in its container, and all versions are installed in one place."""
 
+    old_options = ("--no-dump",)  # with a dump, it must be stopped and started
+
     def __init__(self, stack, folder, replicas, limit_mb=320):
         self.group = stack.enter_context(real_container(limit_mb))
         super().__init__(stack, folder, replicas)
