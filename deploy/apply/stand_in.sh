@@ -44,14 +44,16 @@ NotifyAccess=none
 Restart=no
 WatchdogSec=0
 
-# These would now concern the router's port, or remove the directory of its socket.
+# The router's socket may be in there.
+RuntimeDirectoryPreserve=yes
+
+# A command such as redis-cli shutdown would reach the router.
 ExecCondition=
 ExecStartPre=
 ExecStartPost=
 ExecReload=
 ExecStop=
 ExecStopPost=
-RuntimeDirectory=
 
 # These may go with the package.
 EnvironmentFile=
