@@ -1,13 +1,17 @@
 """Signal handling, and running a process's main task until it ends."""
 
+import atexit
 import logging
 import os
 import signal
+import threading
 from collections.abc import Awaitable, Callable
 
 import trio
 
 log = logging.getLogger("grapevine.node")
+
+_has_started = threading.Event()
 
 
 def outlive_terminal() -> None:
@@ -19,8 +23,17 @@ def outlive_terminal() -> None:
 def obey_while_starting() -> None:
     """Exits on SIGTERM until the handler for graceful shutdown is installed. Process 1 of a container needs
     this, because it receives only signals that have a handler.
+
+    After a graceful shutdown, a further SIGTERM must not cut the cleanup short, or change the exit status.
     """
-    signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
+
+    def exit_if_starting(number: int, _frame: object) -> None:
+        if not _has_started.is_set():
+            os._exit(128 + number)
+
+    _has_started.clear()
+    signal.signal(signal.SIGTERM, exit_if_starting)
+    atexit.register(signal.signal, signal.SIGTERM, signal.SIG_IGN)  # Python ends with the default handler
 
 
 def run_to_end[*Ts, T](
@@ -48,6 +61,7 @@ async def stop_on_signals(
 ) -> None:
     """Calls `stop(name, now)` at each SIGTERM and SIGINT. `now` is True from the second signal on."""
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        _has_started.set()
         task_status.started()
         hurry = False
         async for number in signals:

@@ -4,6 +4,9 @@ import pytest
 import trio
 
 from node.lifecycle.signals import run_to_end
+from tests.node.persistence.parts import Lasting
+from tests.support.processes import has_loaded
+from tests.support.waiting import wait_until
 
 
 class MendableError(Exception):
@@ -28,3 +31,14 @@ def test_what_can_be_mended_comes_as_itself(depth: int) -> None:
 def test_anything_else_keeps_its_story() -> None:
     with pytest.raises(BaseExceptionGroup):
         run_to_end(deep, RuntimeError("a bug"), 2, mendable=(MendableError,))
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_repeated_sigterms_do_not_change_the_exit_status(tmp_path):
+    with Lasting(tmp_path) as node:
+        process = node.spawn()
+        process.wait_ready(lambda: has_loaded(node.port))
+        wait_until(lambda: process.terminate() or process.poll() is not None)
+
+        assert process.returncode == 0
