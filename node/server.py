@@ -1,6 +1,6 @@
 """The entry point of a node: builds its parts, starts them in order and shuts them down.
 
-    config -> directory lock -> engine, commands -> sockets bound -> pump, replication -> data loaded
+    config -> file locks -> engine, commands -> sockets bound -> pump, replication -> data loaded
            -> cluster -> ready
 
 Parameters come in the same order as at a router: the file, the stored choice of gossip keys, the cluster's
@@ -33,7 +33,7 @@ import trio
 from client.topology import Address, BadView, parse_address
 from gossip.alarm import Alarm
 from gossip.service import Service
-from gossip.state import StateDirectory, StateError
+from gossip.state import StateError
 from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
 from node.acl.users import Users
@@ -41,6 +41,7 @@ from node.apply_config import users_of, watch_config, watch_forecast, watch_rena
 from node.backups.backup_commands import BackupCommands
 from node.backups.cluster_state import ClusterState
 from node.backups.manager import Backups
+from node.backups.saved_layout import translation_into
 from node.backups.scheduler import Scheduler
 from node.cluster.announcement import announced, is_loopback, parse_seeds, watch_announcement
 from node.cluster.gossip_config import gossip_config
@@ -198,6 +199,9 @@ class Node:
             make_writer=lambda: LogWriter(self.pump.wake_fd, may_bind=may_bind),
             attach=lambda writer: setattr(self.pump, "log", writer),
         )
+
+        if not clustered and not config.converts_log:
+            self.persistence.stored.translate = partial(translation_into, None)
 
         self.backups = Backups(
             self.engine,
@@ -438,8 +442,7 @@ class Node:
         """
         hold_during_halts()
         async with contextlib.AsyncExitStack() as stack:
-            if not self.config.is_member:  # a member's directory is locked by its gossip service
-                stack.enter_context(contextlib.closing(StateDirectory(Path(self.config.text("dir")))))
+            stack.enter_context(self.persistence.locks.held())
             await stack.enter_async_context(self.tiering.opened())
             stack.callback(self._peers.close)
             stack.callback(lambda: self.engine.search and self.engine.search.close())
@@ -900,6 +903,7 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="NAME=VALUE",
         help="set a parameter (docs/reference/parameters.md); repeatable, overrides the file",
     )
+    parser.add_argument("--converts-log", action="store_true", help=argparse.SUPPRESS)  # see log_source.py
     parser.add_argument(
         "--log-level",
         choices=("debug", "info", "warning", "error"),
@@ -939,6 +943,7 @@ def load_config(arguments: argparse.Namespace) -> Config:
         is_memcached=arguments.engine == "memcached",
     )
 
+    config.converts_log = arguments.converts_log
     if config.text("join") and not config.is_member:
         needs = "--join needs --cluster" if arguments.join else "join needs cluster-enabled yes"
         raise StartError(f"{needs} or replication-group: only members of a cluster join one")

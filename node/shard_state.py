@@ -195,7 +195,10 @@ def _load_namespaces(engine: Engine, decoder: Decoder, is_own_file: bool) -> lis
         return []
     if not is_own_file:
         manager.receive(encoded)
-    elif encoded and manager.encoded is None:  # the file was copied from another node
+        return []
+
+    manager.pass_on(encoded)
+    if encoded and manager.encoded is None:  # the file was copied from another node
         return [f"namespaces, but not their keys. Use NAMESPACE SET for: {encoded.decode(errors='replace')}"]
     return []
 

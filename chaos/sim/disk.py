@@ -165,6 +165,9 @@ class MountedDisk(Files):
         self._change(path, lambda names: names.__setitem__(path, inode))
         return self._opened(inode)
 
+    def copy_access(self, source: Path, target: Path) -> None:
+        """The simulated files have no owners."""
+
     def make_directory(self, path: Path) -> None:
         self.disk.directories |= {path, *path.parents}
 

@@ -264,7 +264,7 @@ async def _save(
     # Any local user can reach the port and read the arguments, but not this directory.
     login, config = Login("", secrets.token_hex(16)), scratch / "temporary.conf"
     config.write_text(f'requirepass {login.password}\nbind {LOCAL_HOST}\nsave ""\nappendonly yes\n')
-    words = ["node", str(config), "--port", str(port), "--dir", str(scratch)]
+    words = ["node", str(config), "--port", str(port), "--dir", str(scratch), "--converts-log"]
     words += ["--set", f"appendfilename={name}"]
     words += ["--set", f"databases={max(DATABASES, (ARRIVED + 1) * hidden)}"]
     words += ["--set", f"aof-load-corrupt-tail-max-size={sys.maxsize}"]  # `_check_whole` has the remedy

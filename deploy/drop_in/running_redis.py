@@ -21,6 +21,7 @@ from client.tls import using_tls
 from client.topology import Address
 from deploy.local.processes import PROC, command_line
 from gossip.state import LOCK_FILE
+from node.persistence.file_locks import lock_name
 
 if TYPE_CHECKING:
     from node.persistence.redis_files import RedisFiles
@@ -30,7 +31,7 @@ SERVERS: Final = ("redis-server", "valkey-server")
 
 def is_redis_running(redis: RedisFiles, ports: Collection[int], password: str) -> bool:
     """`ports` and `password`: those of its configuration file, if there is one."""
-    if any(_is_locked(Path(redis.dir, name)) for name in (f"{redis.dbfilename}.lock", LOCK_FILE)):
+    if any(_is_locked(Path(redis.dir, name)) for name in (lock_name(redis.dbfilename), LOCK_FILE)):
         return True
 
     for port in _servers_in(Path(redis.dir)):

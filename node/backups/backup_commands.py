@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import logging
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 from client.call import connect
@@ -19,6 +18,7 @@ from node.backups.kept import KeptBackup, take_inventory
 from node.backups.manifest import BadManifest, parse_manifest
 from node.backups.schedule import PREFIX, expendable
 from node.config.config import Config
+from node.config.own_paths import BACKUPS_DIRECTORY, own_path
 from node.engine.data.rdb import SnapshotError
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.requests.session import Session
@@ -51,7 +51,7 @@ class BackupCommands:
         """Raises CommandError unless the store can hold backups of these names."""
         if not all(map(BackupStore.is_name, names)):
             raise CommandError("ERR a backup's name is made of letters, digits, - and _")
-        return BackupStore(Path(self._config.text("dir")) / "backups", self._files)
+        return BackupStore(own_path(self._config, BACKUPS_DIRECTORY), self._files)
 
     def keep(self, session: Session, name: str, snapshot: PacedSnapshot, wanted: Callable[[], bool]) -> Reply:
         """BACKUP KEEP: writes the snapshot to the local disk, then replies with its size and SHA-256."""
@@ -203,7 +203,7 @@ class BackupCommands:
             try:
                 reply: Reply = await self._blocking(work)
             except OSError as error:
-                place = error.filename or Path(self._config.text("dir")) / "backups"
+                place = error.filename or own_path(self._config, BACKUPS_DIRECTORY)
                 raise CommandError(f"ERR cannot {verb} {place}: {error.strerror}") from None
             return OK if reply is None else reply
 

@@ -14,6 +14,7 @@ from node.cluster.gossip_keys import SEALING_STEPS, take_sealing_step
 from node.cluster.spread_databases import objection, wanted_text
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.configuration import change, get, pairs_of, set_error
+from node.commands.node_settings import check_change, keep_change
 from node.config.cluster_parameters import shared_parameter
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
@@ -35,6 +36,7 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
 
     SET name value ..., RESET name ...
         change all members or none. The reply maps each member that has not confirmed to `silent`.
+        A stand-alone node changes its file too (node_settings.py).
     GET
         the cluster's settings.
     LOCAL name value ...
@@ -66,6 +68,9 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
             raise CommandError("ERR GRAPEVINE CONFIG cannot change parameters in a script or a transaction")
         if word == b"local":
             return change(session, args[1:])
+        if _is_stand_alone(session):
+            _admit(session, "config|rewrite", [])
+            return keep_change(session, pairs_of(rest) if word == b"set" else _resets(rest))
         settings = _settings(session)
         if word == b"set":
             return _start(session, partial(settings.set, pairs_of(rest)))
@@ -95,7 +100,16 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
 
 def _refusals(session: Session, reasons: Mapping[str, str]) -> Reply:
     texts = (text.encode(errors="replace") for pair in reasons.items() for text in pair)
-    return [_settings(session).applied.decided.revision, *texts]
+    return [0 if _is_stand_alone(session) else _settings(session).applied.decided.revision, *texts]
+
+
+def _is_stand_alone(session: Session) -> bool:
+    process = process_of(session)
+    return process.persistence is not None and not process.config.is_member
+
+
+def _resets(names: list[bytes]) -> list[tuple[str, None]]:
+    return [(shown(name), None) for name in names]
 
 
 def _check_login(session: Session, rules: str, name: str = MEMBER_USER) -> Reply:
@@ -134,8 +148,12 @@ def _check(session: Session, words: list[bytes]) -> Reply:
     if len(words) > len(BY_ANY_NAME):
         raise CommandError("ERR too many parameters")
     parts = (shown(word).partition("=") for word in words)
+    changes = {name: value if equals else None for name, equals, value in parts}
     try:
-        _settings(session).applied.check({name: value if equals else None for name, equals, value in parts})
+        if _is_stand_alone(session):
+            check_change(process_of(session).config, list(changes.items()))
+        else:
+            _settings(session).applied.check(changes)
     except SetError as error:
         return _refusals(session, {error.parameter: error.reason})
     return _refusals(session, {})
@@ -145,11 +163,13 @@ def _configured(session: Session, words: list[bytes]) -> Reply:
     config = process_of(session).config
     try:
         rows = [shared_parameter(shown(word)) for word in words[: len(BY_ANY_NAME)]]
+        if _is_stand_alone(session):
+            values = check_change(config, [(row.name, None) for row in rows])
+        else:
+            values = {row.name: config.from_cluster(row.name, None) for row in rows}
     except SetError as error:
         raise set_error(error) from None
-    return {
-        row.name.encode(): as_bytes(row.kind.show(config.from_cluster(row.name, None).value)) for row in rows
-    }
+    return {row.name.encode(): as_bytes(row.kind.show(values[row.name].value)) for row in rows}
 
 
 def _objection(session: Session, text: str | None) -> Reply:

@@ -257,7 +257,11 @@ def _on_indexes(session: Session, args: list[bytes]) -> None:
 
 
 def _on_namespaces(session: Session, args: list[bytes]) -> None:
-    node_of(session).namespaces.receive(args[4])
+    namespaces = node_of(session).namespaces
+    if session.engine.loading:
+        namespaces.pass_on(args[4])
+    else:
+        namespaces.receive(args[4])
 
 
 def _on_scripts(session: Session, args: list[bytes]) -> None:
@@ -286,7 +290,7 @@ _STREAM_MESSAGES: Final[dict[tuple[bytes, ...], StreamMessage]] = {
     (b"getack", b"seldom"): StreamMessage(_on_ack_rate, -3),
     (b"capa", b"follow-1"): StreamMessage(_on_follow_checkpoint, -5),
     (b"capa", b"search-1"): StreamMessage(_on_indexes, 5),
-    (b"capa", b"namespaces-1"): StreamMessage(_on_namespaces, 5, while_loading=False),
+    (b"capa", b"namespaces-1"): StreamMessage(_on_namespaces, 5),
     (b"capa", b"scripts-1"): StreamMessage(_on_scripts, 5),
     (b"capa", b"slots-1"): StreamMessage(_on_own_slots, 5, while_loading=False),
     (b"slots",): StreamMessage(_on_slot_mark, 5),

@@ -130,6 +130,8 @@ class Config:
         self.included_users: dict[str, str] = {}  # those of the files that `file` includes, by name
         self._replaced_users: list[str] = []  # whose included line the file itself replaces
         self._users_changed = False
+        self.converts_log = False  # a temporary node, which turns an AOF into a snapshot for a restore
+        self._presets: Mapping[str, str] = {}  # the defaults that differ from those of the table
         self.like_redis = False  # uses Redis's defaults, and paths are relative to `dir`
         self.is_memcached = False  # has --engine memcached
         self._started_in = Path()  # where the file was first read, if the process changes into `dir`
@@ -193,7 +195,8 @@ class Config:
             shown = list(problems.values())[:_PROBLEMS_SHOWN]
             more = len(problems) - len(shown)
             raise ConfigError("\n".join([*shown, f"and {more} more"] if more else shown))
-        for name, value in {**DEFAULTS[defaults], **(MEMCACHED_DEFAULTS if is_memcached else {})}.items():
+        config._presets = {**DEFAULTS[defaults], **(MEMCACHED_DEFAULTS if is_memcached else {})}
+        for name, value in config._presets.items():
             if name not in config.given:
                 config._load_value(name, value, "default", problems, in_file=True)
         if config.text("replicaof") and config.is_member:
@@ -511,12 +514,7 @@ class Config:
             ConfigError: there is no file, or the next start would not read from it what is in force.
             OSError: it could not be written.
         """
-        if self.file is None:
-            raise ConfigError("The server is running without a config file")
-        try:
-            file = ConfigFile.read(self.file)
-        except UnreadableFile as reason:
-            raise ConfigError(str(reason)) from reason
+        file = self._read_file()
         for prepare in self._before_rewrite:
             prepare()
         users: dict[str, str] = {}
@@ -530,6 +528,42 @@ class Config:
         self._changed.clear()
         for follow in self._after_rewrite:
             follow()
+
+    def at_next_start(self, name: str) -> HeldValue:
+        """The value that a parameter would start with, if `file` had no line for it."""
+        if name in self.on_command_line:
+            return self.from_cluster(name, None)
+
+        reader = Config()
+        reader._include_from = self._started_in
+        if self.file is not None:
+            reader._load_lines(_without(self._read_file().lines, [name]), str(self.file), {}, 0)
+        if name not in reader.given and name in self._presets:
+            reader._load_value(name, self._presets[name], "default", {})
+        return HeldValue(reader._values[name], "file")
+
+    def check_file(self) -> None:
+        """Raises as `rewrite` if `file` cannot be replaced."""
+        file = self._read_file()
+        file.write(list(file.lines))
+
+    def write_lines(self, names: Collection[str], *, removes: bool) -> None:
+        """Like `rewrite`, but only for these parameters. With `removes`, their lines go."""
+        file, users = self._read_file(), {}
+        if "requirepass" in names:  # a line for `default` would bring the old password back
+            for prepare in self._before_rewrite:
+                prepare()
+            if "default" in map(_user_of, file.lines):
+                users = {
+                    "default": {split_rules(line)[0]: line for line in self.user_lines}.get("default", "")
+                }
+
+        lines = _without(file.lines, names) if removes else file.lines
+        file.write(self.updated(lines, () if removes else names, users, mark=REWRITE_MARK))
+        for name in self._changed.intersection(names):
+            self._changed.remove(name)
+            if name not in self.on_command_line:
+                self._in_file.pop(name, None)
 
     def updated(
         self, old: Sequence[str], names: Collection[str], users: Mapping[str, str], *, mark: str = ""
@@ -570,6 +604,14 @@ class Config:
         return lines + appended
 
     # --- inside --------------------------------------------------------------------------------------
+
+    def _read_file(self) -> ConfigFile:
+        if self.file is None:
+            raise ConfigError("The server is running without a config file")
+        try:
+            return ConfigFile.read(self.file)
+        except UnreadableFile as reason:
+            raise ConfigError(str(reason)) from reason
 
     def _store(self, values: Mapping[str, Value]) -> None:
         self._values.update(values)
@@ -727,6 +769,17 @@ def _words_or_none(line: str) -> list[str]:
         return split_words(line)
     except ValueError:
         return []  # the line was edited after loading; keep it unchanged
+
+
+def _without(lines: Iterable[str], names: Collection[str]) -> list[str]:
+    """The lines that set none of these parameters."""
+
+    def is_kept(line: str) -> bool:
+        words = _words_or_none(line)
+        parameter = BY_ANY_NAME.get(words[0].lower()) if words else None
+        return parameter is None or parameter.name not in names
+
+    return list(filter(is_kept, lines))
 
 
 def _user_of(line: str) -> str | None:

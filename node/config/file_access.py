@@ -30,10 +30,12 @@ def access_of(path: Path) -> Access | None:
 
 def grant(path: Path, access: Access) -> None:
     mode = access.mode | stat.S_IRUSR | stat.S_IWUSR
-    if not _if_allowed(lambda: chown(path, -1, access.group)):
+    status = path.stat()
+    if status.st_gid != access.group and not _if_allowed(lambda: chown(path, -1, access.group)):
         mode = (mode & ~stat.S_IRWXG) | (mode & stat.S_IRWXO) << 3  # our own group was among the others
     _if_allowed(lambda: path.chmod(mode))
-    _if_allowed(lambda: chown(path, access.user, -1))
+    if status.st_uid != access.user:
+        _if_allowed(lambda: chown(path, access.user, -1))
 
 
 def _if_allowed(change: Callable[[], None]) -> bool:

@@ -113,7 +113,9 @@ PROCESS_PARAMETERS = (
     ),
     Parameter(
         "dir", _TEXT, ".", runtime=False, per_process=True,
-        doc="Directory for all files that the node writes. Each node needs its own.",
+        doc="Directory for all files that the node writes. A member needs its own. Stand-alone nodes can"
+        " share one if each has its own `dbfilename`, and with an AOF its own `appenddirname` or"
+        " `appendfilename`.",
     ),
     Parameter(
         "databases", Integer(1, 16384), 16, runtime=False, compared=True,

@@ -20,13 +20,13 @@ import json
 import logging
 import os
 from collections.abc import Callable
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
 from gossip.register import ChangeRefused, NoMajority
 from gossip.state import replace_file
 from node.config.config import Config, StartError
 from node.config.namespace_definitions import Definition, Definitions, from_text, to_text
+from node.config.own_paths import NAMESPACES_FILE, own_path
 from node.config.parameter_kinds import BadValue
 from node.namespaces.catalog import Catalog
 
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from node.engine.sockets.pump import Pump
     from node.network.background_jobs import BackgroundJobs
 
-FILE: Final = "namespaces.json"
 FILE_FORMAT: Final = 1
 RETRY_MS: Final = 1_000
 NAMESPACES_FIELD: Final = b"namespaces-1"
@@ -78,11 +77,12 @@ class NamespaceManager:
     def __init__(
         self, config: Config, pump: Pump, jobs: BackgroundJobs, leads_stream: Callable[[], bool]
     ) -> None:
+        self._converts_log = config.converts_log
         self._pump = pump
         self._jobs = jobs
         self._leads_stream = leads_stream
         self.voters: Voters | None = None
-        self._path = Path(config.text("dir")) / FILE
+        self._path = own_path(config, NAMESPACES_FILE)
         self.catalog = Catalog(pump.engine, config)
         self.encoded: bytes | None = None
         self._is_unsent = False  # the readers of our stream may lack the changes
@@ -184,6 +184,11 @@ class NamespaceManager:
                 self._start_proposal()
         except ValueError as reason:
             log.warning("cannot keep the namespaces that have arrived by replication: %s", reason)
+
+    def pass_on(self, encoded: bytes) -> None:
+        """Takes the changes in the node's own files. Only a converted AOF needs them, for its snapshot."""
+        if self._converts_log:
+            self.encoded = encoded
 
     def _follows(self) -> bool:
         voters = self.voters

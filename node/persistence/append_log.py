@@ -604,8 +604,13 @@ class AppendLog:
         return size_bytes * 100 >= max(1, self._rewritten_bytes) * (100 + percentage)
 
     async def _save(self, manifest: LogManifest) -> None:
+        new_names = self._created.intersection(file.name for file in manifest.files())
+
         def write() -> None:
-            manifest.write(self._files, self.manifest_path)
+            model = self._model_of_access()
+            for name in new_names:
+                self._files.copy_access(model, self.directory / name)
+            manifest.write(self._files, self.manifest_path, model)
             self._unmark()
 
         try:
@@ -615,6 +620,13 @@ class AppendLog:
             raise
         self.manifest = manifest
         self._created -= {file.name for file in manifest.files()}
+
+    def _model_of_access(self) -> Path:
+        """New files get the owner and mode of the manifest, or at first those of the snapshot. Blocks."""
+        snapshot = self._config.text("dbfilename")
+        if snapshot and self._files.size(self.manifest_path) is None:
+            return self.directory.with_name(snapshot)
+        return self.manifest_path
 
     async def _read_manifest(self) -> None:
         """Learns which files an earlier log has left. They must stay until the new base is complete."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +15,7 @@ from node import shard_state
 from node.config.config import StartError
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
+from node.engine.data.translation import Translation
 from node.engine.requests.engine import Engine
 from node.persistence.manifest import BadLogManifest
 from node.replication.history import StreamPosition
@@ -27,6 +28,8 @@ HEAD_BYTES: Final = 4096  # a snapshot's auxiliary fields take a few hundred byt
 _STEP_BYTES: Final = 256 << 10  # one or two ms of work
 _STEP_BYTES_MIN: Final = 4 << 10
 _GROWTH_MAX: Final = 200  # from a file to memory: twice what LZF reaches
+
+type Translate = Callable[[Mapping[bytes, bytes]], Translation | None]
 
 
 class LoadError(StartError):
@@ -76,17 +79,20 @@ class Loader:
         self._progress = progress
         self.room_bytes: Callable[[], int | None] = lambda: None
 
-    async def load_snapshot(self, path: Path, keyspace: Keyspace, *, keep_expired: bool) -> Decoder:
+    async def load_snapshot(
+        self, path: Path, keyspace: Keyspace, *, keep_expired: bool, translate: Translate | None = None
+    ) -> Decoder:
         """Loads a snapshot file.
 
         Args:
             keep_expired: also load keys that have expired.
+            translate: see Decoder.
 
         Raises:
             LoadError: the file is unreadable, damaged, truncated, or has an unknown type. The file is
                 unchanged, and the keyspace holds a part of it.
         """
-        decoder = Decoder(keyspace, keep_expired=keep_expired)
+        decoder = Decoder(keyspace, keep_expired=keep_expired, translate=translate)
 
         def take(piece: memoryview) -> bool:
             decoder.feed(piece)

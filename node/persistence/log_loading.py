@@ -218,7 +218,13 @@ class LogLoader:
         self._found: list[ScannedFile] = []
         self._slots_arriving = False  # whether the base was written by a cluster's member
         self._is_from_valkey = False  # whether Valkey wrote the base
+        self._last_increment = ""  # the last one that has any content
         self._databases: dict[str, int] = {}  # cluster-databases by increment, if its first line states it
+
+    @property
+    def is_of_cluster(self) -> bool:
+        """After `load`: whether a cluster's member has written the end of the log."""
+        return self._last_increment in self._databases
 
     async def read_manifest(self) -> LogManifest | None:
         """Reads the manifest. Returns None if there is no log.
@@ -265,7 +271,9 @@ class LogLoader:
             LoadError: a file is missing, or has damage that truncation cannot repair. No file is changed.
         """
         for file in manifest.increments:
-            if count := databases_in_head(await self._head(self._directory / file.name, LOG_HEAD_BYTES)):
+            if head := await self._head(self._directory / file.name, LOG_HEAD_BYTES):
+                self._last_increment = file.name
+            if count := databases_in_head(head):
                 self._databases[file.name] = count
         stream_position, found = await self._load_base(manifest.base)
         last, count = manifest.base, 0

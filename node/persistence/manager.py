@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 from node import shard_state
 from node.config.config import Config
+from node.config.own_paths import own_path
 from node.config.siblings import Siblings
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.rdb_values import SnapshotOverrun
@@ -33,6 +34,7 @@ from node.engine.sockets.pump import boottime_ms
 from node.persistence.append_log import AppendLog, EffectsWriter
 from node.persistence.clean_shutdown import record_end
 from node.persistence.data_files import DataFiles
+from node.persistence.file_locks import FileLocks
 from node.persistence.loading import LoadError
 from node.persistence.outdated_snapshot import Retirement, due_retirement, retire, rules_facts
 from node.persistence.rules import RETRY_S, due, parse_rules
@@ -123,6 +125,7 @@ class Persistence(DataFiles):
         make_writer, attach: see AppendLog.
 
     Attributes:
+        locks: keep other nodes away from these files.
         log: the AOF.
         stored: finds and loads the files.
     """
@@ -180,6 +183,7 @@ class Persistence(DataFiles):
         self._is_replaced = False  # the data has changed since the last snapshot, unseen by `_changes`
         self._status = _SaveStatus(int(now_s()), clock_ms(), clock_ms())
 
+        self.locks = FileLocks(config)
         self.log = AppendLog(
             engine,
             pump,
@@ -487,6 +491,10 @@ class Persistence(DataFiles):
             raise CommandError("ERR Background append only file rewriting already in progress")
         if not self._is_whole:
             raise CommandError(IN_PIECES)
+        try:
+            self.locks.take_log()
+        except ValueError as reason:
+            raise CommandError(f"ERR {reason}") from None
         self.log.rewrite()
         return Status(b"Background append only file rewriting started")
 
@@ -550,8 +558,10 @@ class Persistence(DataFiles):
         finally:
             self._switching = False
 
-    def _switch_log(self, _on: object) -> None:
+    def _switch_log(self, is_wanted: object) -> None:
         """CONFIG SET appendonly. One job follows the parameter, which may change again meanwhile."""
+        if is_wanted:
+            self.locks.take_log()
 
         async def switch() -> None:
             try:
@@ -761,6 +771,7 @@ class Persistence(DataFiles):
                     pressure=lambda: self._pressure(save),
                     wanted=lambda: save.wanted and save.later is None and outdatings == self._outdatings,
                     sync_often=self._config.flag("rdb-save-incremental-fsync"),
+                    like=self.path,
                 )
             except SaveCancelled:
                 if save.wanted:
@@ -806,7 +817,7 @@ class Persistence(DataFiles):
         # Writes wait for an overflow file. A first attempt has none, so a disk that hangs holds no client.
         if self._is_outrun or self.log.is_overrun:
             limit_bytes = max(limit_bytes, self._replication.window_bytes_max)
-            overflow = NamelessFile(self._files, Path(self._config.text("dir"), OVERFLOW_NAME))
+            overflow = NamelessFile(self._files, own_path(self._config, OVERFLOW_NAME))
 
         return PacedSnapshot(
             self._engine,
@@ -832,6 +843,8 @@ class Persistence(DataFiles):
     @property
     def _due_retirement(self) -> Retirement:
         if self._rules or not self.has_file or self.stored.starts_empty or self._save is not None:
+            return Retirement.NONE
+        if self._config.like_redis and not self._config.is_member:  # a trial with `--save ""` must spare it
             return Retirement.NONE
 
         # Until the shard or the log has the file's data, a crash must find it again.

@@ -134,13 +134,16 @@ class LogManifest:
         """This manifest without the outdated files."""
         return replace(self, outdated=())
 
-    def write(self, files: Files, path: Path) -> None:
+    def write(self, files: Files, path: Path, like: Path | None = None) -> None:
         """Durably replaces the manifest file. The files that it lists must already exist.
+
+        Args:
+            like: the file whose owner and mode it gets, if not the old manifest.
 
         Raises:
             OSError: the disk is full or broken. The old manifest is unchanged.
         """
-        file = FreshFile(files, path)
+        file = FreshFile(files, path, like=like or path)
         try:
             file.write([self.text().encode()])
             file.finish()

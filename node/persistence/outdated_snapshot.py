@@ -1,7 +1,8 @@
 """Keeps a snapshot from returning after the `save` rules that kept it current were turned off.
 
 This concerns only a file that the node's own rules have left. One that the owner has copied here, or has
-saved by hand without rules, loads at every start, as in Redis.
+saved by hand without rules, loads at every start, as in Redis. So does that of a stand-alone node that
+was started with redis-server's command line.
 
     the process                      the file
     started with rules, has none     is *marked* once the data differs. Only a start with rules still loads

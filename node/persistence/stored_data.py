@@ -14,14 +14,16 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from node import shard_state
 from node.config.config import Config
 from node.engine.data.rdb import Decoder
 from node.engine.requests.engine import Engine
+from node.engine.structures.whole_databases import database_of
 from node.persistence.append_log import AppendLog
 from node.persistence.clean_shutdown import is_end
-from node.persistence.loading import Loader, LoadError, adopt_state, loading_file
+from node.persistence.loading import Loader, LoadError, Translate, adopt_state, loading_file
 from node.persistence.log_loading import LogLoader
 from node.persistence.manifest import BadLogManifest, LogManifest
 from node.persistence.outdated_snapshot import obey_mark
@@ -30,6 +32,8 @@ from node.replication.manager import ReplicationManager
 from node.snapshots.disk import NO_ROOM, Blocking, Files
 
 log = logging.getLogger("grapevine.persistence")
+
+_SCAN_COUNT: Final = 1000
 
 
 @dataclass(slots=True)
@@ -52,6 +56,8 @@ class StoredData:
 
     Attributes:
         found: the replication position of the data that `find` located; None if the files record none.
+        translate: set for a node without cluster mode, because a cluster stores the key `b` of its whole
+            database 3 as `{db3}:b` in database 0.
         loaded_keys, loaded_expired: the keys of the last loading, and those that it left out.
         dropped_bytes: the bytes of a damaged AOF that were not loaded.
     """
@@ -71,6 +77,7 @@ class StoredData:
         on_loaded: Callable[[], None],
     ) -> None:
         self.found: StreamPosition | None = None
+        self.translate: Translate | None = None
         self.loaded_keys = 0
         self.loaded_expired = 0
         self.dropped_bytes = 0
@@ -227,7 +234,7 @@ class StoredData:
         found, keys, began_ms = self._loading is not None, 0, self._clock_ms()
         stream_position: StreamPosition | None = None
         from_log = self._manifest is not None or self._single is not None
-        logged = self._config.flag("appendonly")
+        logged, is_translated = self._config.flag("appendonly"), False
 
         with self._saying_how_to_go_without(log=from_log):
             if from_log:
@@ -237,6 +244,13 @@ class StoredData:
                 shared = logged or self.found is not None
                 began_ms, decoder = await self._load(keep_expired=keep_expired or shared)
                 stream_position, keys = StreamPosition.from_facts(decoder.aux), decoder.key_count
+                is_translated = bool(decoder.renamed)
+
+        if is_translated:
+            self._accept_translation()
+            stream_position = None  # that history has the stored names
+        if from_log:
+            self._refuse_members_log()
 
         try:
             no_room = os.strerror(errno.ENOSPC) if self._torn else ""
@@ -285,6 +299,31 @@ class StoredData:
     async def position_of(self, path: Path) -> StreamPosition | None:
         """A snapshot file's replication position; None if it is missing or records none. Raises LoadError."""
         return await self._loader.peek(path) if await self._size(path) else None
+
+    def _accept_translation(self) -> None:
+        if self._config.flag("appendonly"):  # the file would become the base, with the stored names
+            raise LoadError(
+                f"{self.path} is the snapshot of a cluster's member, and cannot begin an AOF. Start with"
+                " --appendonly no, and then send CONFIG SET appendonly yes"
+            )
+        log.info("%s is the snapshot of a cluster's member: its keys have their clients' names", self.path)
+
+    def _refuse_members_log(self) -> None:
+        """Its commands have the stored names, and it does not say which databases are whole."""
+        if self.translate is None or not self._log_loader.is_of_cluster:
+            return
+
+        cursor = 0
+        while True:
+            cursor, names = self._engine.keyspace.scan(0, cursor, _SCAN_COUNT)
+            if any(database_of(name) >= 0 for name in names):
+                raise LoadError(
+                    f"{self._aof.directory} is the AOF of a cluster's member, in which clients would not find"
+                    " their keys. Start the node in an empty directory, and run grapevine restore --from"
+                    f" {self._aof.directory}"
+                )
+            if not cursor:
+                return
 
     def _log_files(self, single: Path) -> list[Path]:
         """The AOF files that hold data: the single file, and those in the log's directory. Blocks."""
@@ -347,7 +386,9 @@ class StoredData:
         """Loads the snapshot file. Returns the start time and the decoder with its results."""
         path = self.path
         began_ms = self._begin_loading(path, await self._size(path) or 0)
-        decoder = await self._loader.load_snapshot(path, self._engine.keyspace, keep_expired=keep_expired)
+        decoder = await self._loader.load_snapshot(
+            path, self._engine.keyspace, keep_expired=keep_expired, translate=self.translate
+        )
         adopt_state(self._engine, decoder, path)
         self.loaded_expired = decoder.expired_count
         return began_ms, decoder

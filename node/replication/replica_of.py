@@ -11,24 +11,22 @@ from __future__ import annotations
 
 import json
 import logging
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from gossip.state import replace_file
 from node.config.config import StartError
+from node.config.own_paths import REPLICA_OF_FILE, own_path
 from node.replication.events import ReplicationListener
 
 if TYPE_CHECKING:
     from node.config.config import Config
     from node.replication.manager import ReplicationManager
 
-NOTE_FILE: Final = "replicaof.json"
-
 log = logging.getLogger("grapevine.replication")
 
 
 class ReplicaOf(ReplicationListener):
-    """Keeps the parameter `replicaof` up to date. Create it after the node has locked its directory.
+    """Keeps the parameter `replicaof` up to date. Create it after the node has locked its files.
 
     Args:
         option: host and port of --replica-of, or None.
@@ -41,7 +39,7 @@ class ReplicaOf(ReplicationListener):
     ) -> None:
         self._config = config
         self._replication = replication
-        self._path = Path(config.text("dir")) / NOTE_FILE
+        self._path = own_path(config, REPLICA_OF_FILE)
         primary = config.text("replicaof") if option is None else f"{option[0]} {option[1]}"
         self._command_line = primary if option is not None or "replicaof" in config.on_command_line else ""
         if (noted := self._read_note()) not in (None, primary):

@@ -10,10 +10,10 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import Final
 
 from node.config.config import Config
+from node.config.own_paths import own_path
 from node.engine.data.rdb import SnapshotError
 from node.engine.requests.session import Session
 from node.network.background_jobs import BackgroundJobs
@@ -53,10 +53,11 @@ class Spool:
 
     def remove_leftovers(self) -> None:
         """Deletes the unfinished files of a killed process. It blocks, so call it at startup."""
-        directory = Path(self._config.text("dir"))
+        prefix = own_path(self._config, "sync-")
+        directory = prefix.parent
         try:
             for name in self._files.names(directory):
-                if re.fullmatch(r"sync-(in-)?\d+\.rdb\.new", name):
+                if re.fullmatch(re.escape(prefix.name) + r"(in-)?\d+\.rdb\.new", name):
                     self._files.remove(directory / name)
         except OSError as error:
             log.warning("cannot delete the file of an interrupted full sync: %s", error)
@@ -64,7 +65,7 @@ class Spool:
     def receive(self, work: Callable[[SyncFile], Awaitable[None]]) -> SyncFile:
         """Returns the file for an arriving snapshot. A background job does the `work`, and then closes it."""
         self._received_count += 1
-        path = Path(self._config.text("dir")) / f"sync-in-{self._received_count}.rdb.new"
+        path = own_path(self._config, f"sync-in-{self._received_count}.rdb.new")
         file = SyncFile(path, self._files, self._blocking, self._jobs.pause)
 
         async def job() -> None:
@@ -99,7 +100,7 @@ class Spool:
             sent("too many jobs are under way on this node: try again")
 
     async def _send(self, snapshot: PacedSnapshot, session: Session, wanted: Callable[[], bool]) -> str:
-        path = Path(self._config.text("dir")) / f"sync-{session.id}.rdb"
+        path = own_path(self._config, f"sync-{session.id}.rdb")
         said_ms = self._clock_ms()
 
         def still_wanted() -> bool:

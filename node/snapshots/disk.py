@@ -3,7 +3,7 @@
     write NAME.new -> fsync -> rename over NAME -> fsync of the directory
 
 So after any crash NAME is either the old file or the new one. The next attempt overwrites a NAME.new that a
-killed process left behind; only one process uses the directory.
+killed process left behind; only one process uses that name.
 
 Every call here blocks for as long as the disk takes. Callers use `Blocking` to run it in another thread. The
 simulator replaces `Files` with its own disk.
@@ -18,6 +18,8 @@ import os
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from node.config.file_access import access_of, grant
 
 if TYPE_CHECKING:
     from node.engine.files.records import RecordSealer
@@ -180,6 +182,11 @@ class Files:
         finally:
             os.close(fd)
 
+    def copy_access(self, source: Path, target: Path) -> None:
+        """Gives `target` the owner and mode of `source`, if that exists, and as far as this user may."""
+        if (access := access_of(source)) is not None:
+            grant(target, access)
+
     def touch(self, path: Path) -> None:
         """Sets the time of the file's last change to now."""
         os.utime(path)
@@ -217,12 +224,21 @@ class FreshFile:
     Args:
         sync_often: flushes while writing, not only at the end [rdb-save-incremental-fsync].
         suffix: of its name until then.
+        like: a file whose owner and mode it gets. Without one, only this user can read it.
 
     Raises (as all methods):
         OSError: the disk is full or broken, or the directory does not exist.
     """
 
-    def __init__(self, files: Files, path: Path, *, sync_often: bool = True, suffix: str = "new") -> None:
+    def __init__(
+        self,
+        files: Files,
+        path: Path,
+        *,
+        sync_often: bool = True,
+        suffix: str = "new",
+        like: Path | None = None,
+    ) -> None:
         self.path = path
         self.beside = path.with_name(f"{path.name}.{suffix}")
         self.written_bytes = 0
@@ -230,11 +246,13 @@ class FreshFile:
         self._sync_often = sync_often
         self._unsynced_bytes = 0
         self._placed = False
+        self._fd = -1
         try:
             self._fd = files.create(self.beside)
+            if like is not None:
+                files.copy_access(like, self.beside)
         except OSError:
-            with contextlib.suppress(OSError):  # an encrypted file may exist, without its header
-                files.remove(self.beside)
+            self.discard()  # even a failed `create` may leave an encrypted file, without its header
             raise
 
     @property

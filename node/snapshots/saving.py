@@ -40,6 +40,7 @@ async def write_snapshot(
     wanted: Callable[[], bool] = lambda: True,
     may_finish: Callable[[], bool] = lambda: True,
     sync_often: bool = True,
+    like: Path | None = None,
 ) -> int:
     """Writes the whole snapshot and atomically replaces `path`. Returns the file's size in bytes.
 
@@ -49,13 +50,14 @@ async def write_snapshot(
         pressure: see Throttle.rest_ms.
         wanted: polled throughout; False cancels the save.
         may_finish: polled once all is written; the file replaces `path` only after it has returned True.
+        sync_often, like: see FreshFile.
 
     Raises:
         OSError: the disk is full or broken.
         SnapshotError: an entry cannot be encoded. SnapshotOverrun: the buffer is full.
         SaveCancelled: `wanted` returned False.
     """
-    file: FreshFile = await blocking(partial(FreshFile, files, path, sync_often=sync_often))
+    file: FreshFile = await blocking(partial(FreshFile, files, path, sync_often=sync_often, like=like))
     try:
         more = True
         while more:

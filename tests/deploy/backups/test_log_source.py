@@ -25,14 +25,13 @@ from deploy.backups.verify import read_through
 from deploy.container import PROCESS_BYTES
 from node.backups.primaries import Primary
 from node.backups.saved_layout import NAMES_FIELD, STORED_NAMES
-from node.config.config import Config
 from node.config.s3_url import S3Url
 from node.engine.data.hidden_databases import ARRIVED, ARRIVING
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder
 from node.persistence.file_keys import MAGIC
 from node.persistence.loading import LoadError
-from node.server import Node
+from node.server import Node, build_parser, load_config
 from tests.deploy.backups.parts import Progress, key_file, seal, snapshot
 
 LINES = "file appendonly.aof.1.incr.aof seq 1 type i\nfile appendonly.aof.2.incr.aof seq 2 type i\n"
@@ -158,10 +157,7 @@ class NodeTask:
 
     def __init__(self, words: list[str], output: BinaryIO) -> None:
         self._output = Path(output.name)
-        conf, *options = words[words.index("node") + 1 :]
-        pairs = zip(options[::2], options[1::2], strict=True)
-        settings = [value if name == "--set" else f"{name[2:]}={value}" for name, value in pairs]
-        self._node = Node(Config.load(Path(conf), settings))
+        self._node = Node(load_config(build_parser().parse_args(words[words.index("node") + 1 :])))
         self._running, self._ended = trio.CancelScope(), trio.Event()
         self.terminate, self.wait = self._running.cancel, self._ended.wait
         trio.lowlevel.spawn_system_task(self._run)

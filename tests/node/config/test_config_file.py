@@ -77,16 +77,20 @@ def test_a_rewritten_file_keeps_permissions_and_links(tmp_path: Path) -> None:
     assert (after.st_uid, after.st_gid) == (before.st_uid, before.st_gid)
 
 
-def test_a_file_of_another_group_is_rewritten_without_opening_it_to_ours(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("is_ours", "mode"), [(True, 0o640), (False, 0o600)])
+def test_without_chown_only_the_files_own_group_keeps_its_rights(tmp_path, monkeypatch, is_ours, mode):
     def refuse(*_):
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
     file = tmp_path / "redis.conf"
     file.write_text("timeout 10\n")
     file.chmod(0o640)
+    if not is_ours:
+        others = {4343} if os.geteuid() == 0 else set(os.getgroups()) - {file.stat().st_gid}
+        os.chown(file, -1, min(others) if others else pytest.skip("this user has only one group"))
     monkeypatch.setattr(os, "chown", refuse)  # root is never refused
 
     config = Config.load(file)
     config.set_many([("timeout", "33")])
     config.rewrite()
-    assert (file.read_text(), stat.S_IMODE(file.stat().st_mode)) == ("timeout 33\n", 0o600)
+    assert (file.read_text(), stat.S_IMODE(file.stat().st_mode)) == ("timeout 33\n", mode)

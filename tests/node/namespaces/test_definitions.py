@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from client.resp import ErrorReply
 from node.config.config import Config, ConfigError, StartError
 from node.config.namespace_definitions import Definition, from_text, to_text
-from node.namespaces.manager import FILE
+from node.config.own_paths import NAMESPACES_FILE
 from node.namespaces.statistics import statistics
 from tests.support.in_process import call, pipeline, start_node
 from tests.support.oracle import Ours
@@ -91,7 +91,7 @@ def test_bad_input_gets_a_reason_and_changes_nothing(tmp_path: Path) -> None:
     for line, reason in BAD.items():
         assert reason in run(node, f"NAMESPACE {line}"), line
     assert run(node, "NAMESPACE LIST") == before
-    assert not (tmp_path / FILE).exists()
+    assert not (tmp_path / NAMESPACES_FILE).exists()
 
 
 def test_the_number_and_the_size_of_namespaces_are_bounded(tmp_path: Path) -> None:
@@ -126,8 +126,8 @@ def test_commands_outlive_a_restart_and_override_only_their_own_lines(tmp_path: 
     node = started(tmp_path, *lines, "namespace=later PREFIX c: PREFIX l:")
     run(node, "MSET c:1 1 c:2 1 l:1 1")
     assert column(node, "keys") == {"default": 0, "changed": 2, "later": 1}
-    (tmp_path / FILE).write_text("{")
-    with pytest.raises(StartError, match=FILE):
+    (tmp_path / NAMESPACES_FILE).write_text("{")
+    with pytest.raises(StartError, match=NAMESPACES_FILE):
         started(tmp_path)
 
 

@@ -6,10 +6,11 @@ import pytest
 
 from gossip.register import ChangeRefused
 from node.config.config import StartError
+from node.config.own_paths import NAMESPACES_FILE
 from node.config.parameter_kinds import BadValue
 from node.engine.requests.engine import Engine
 from node.namespaces import manager
-from node.namespaces.manager import FILE, missing_namespaces, namespace_facts, resend_namespaces
+from node.namespaces.manager import missing_namespaces, namespace_facts, resend_namespaces
 from tests.node.follow.clusters import run, start_ours
 from tests.support.in_process import call
 from tests.support.oracle import Ours
@@ -26,7 +27,7 @@ def names(node):
 
 
 def test_a_file_of_another_format_stops_the_start(tmp_path):
-    (tmp_path / FILE).write_text(json.dumps({"format": 2, "changes": ""}))
+    (tmp_path / NAMESPACES_FILE).write_text(json.dumps({"format": 2, "changes": ""}))
     with pytest.raises(StartError, match="it has format 2"):
         Ours(f"dir={tmp_path}").namespaces.read_file()
 
@@ -35,7 +36,7 @@ def test_a_file_of_another_format_stops_the_start(tmp_path):
 @pytest.mark.parametrize("is_member", [False, True])
 def test_a_member_says_that_it_ignores_the_file(tmp_path, caplog, is_member, has_file):
     if has_file:
-        (tmp_path / FILE).touch()
+        (tmp_path / NAMESPACES_FILE).touch()
     Ours(f"dir={tmp_path}", *["cluster-enabled=yes"] * is_member)
     assert ("a member ignores" in caplog.text) == (is_member and has_file)
 

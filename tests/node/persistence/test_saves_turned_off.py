@@ -115,3 +115,17 @@ def test_a_node_for_memcached_starts_empty_and_leaves_the_file_alone(saved):
 
     with ForMemcached(saved, "save=3600 1").start() as node:
         assert node.call(b"GET", b"price") == b"old"
+
+
+class InRedissPlace(Lasting):
+    def command(self):
+        return [*super().command(), "--defaults", "redis"]
+
+
+@pytest.mark.extended
+def test_a_node_in_rediss_place_leaves_the_file_alone(saved):
+    with InRedissPlace(saved, OFF).start() as node:
+        node.call(*NEW)
+        assert node.terminate() == 0
+
+    assert run(saved, []) == b"old"
