@@ -105,6 +105,15 @@ async def reset_in_cluster(members: Views, names: Sequence[str]) -> list[str]:
     return _silent(await _cluster_config(members, "RESET", *names))
 
 
+async def keep_at_node(address: Address, verb: str, words: Sequence[str]) -> dict[str, str]:
+    """SET or RESET at a stand-alone node. Returns why a change will not outlast a restart, by parameter.
+
+    Raises:
+        Refused: nothing has changed, unless the text says so.
+    """
+    return await _config_at(address, verb, *words)
+
+
 def _silent(unconfirmed: Mapping[str, str]) -> list[str]:
     return [
         f"{member} has not confirmed the change, and applies it when gossip reaches it"
@@ -117,6 +126,10 @@ async def _cluster_config(members: Views, *words: str) -> dict[str, str]:
     address = member_with_settings(members)
     if address is None:
         raise Refused("no member of a Grapevine cluster answers, and only those have settings")
+    return await _config_at(address, *words)
+
+
+async def _config_at(address: Address, *words: str) -> dict[str, str]:
     reply = await _ask(address, "GRAPEVINE", "CONFIG", *words)
     if not isinstance(reply, list):
         raise Refused(reply.text.removeprefix("ERR ") if isinstance(reply, ErrorReply) else f"{reply!r:.80}")

@@ -23,6 +23,10 @@ from client.topology import Address, BadView, is_loopback
 
 BUSY_TIMEOUT_MS: Final = 8_000  # for the second attempt at members that are slow but alive
 OF_ANOTHER_CLUSTER: Final = "a member of another cluster has taken this address"
+HOW_TO_GET_A_CLUSTER: Final = (
+    "To get a cluster, stop the node and run grapevine up --drop-in --config with its redis.conf, or move it"
+    " to several machines with grapevine apply (docs/start/replace-redis.md)"
+)
 
 
 async def discover(

@@ -109,6 +109,16 @@ def find_troubles(views: Views, kinds: Set[ProblemKind] = STATUS, *, plain: bool
     return summarize(judge(views, kinds, plain=plain), len(views))
 
 
+def stand_alone_troubles(view: NodeView) -> list[str]:
+    """Like `find_troubles` with REPORTED, for a node that is meant to have no cluster."""
+    troubles = find_troubles({view.address: view}, REPORTED - {ProblemKind.STANDALONE})
+    if view.loading:
+        troubles.insert(0, f"{view.address} is loading its data")
+    elif not view.link_up and state_problem(view) is ProblemKind.STANDALONE:
+        troubles.insert(0, f"{view.address} has {ProblemKind.NO_LINK.value}")
+    return troubles
+
+
 def summarize(problems: Sequence[HealthFinding], member_count: int) -> list[str]:
     """One line for each problem, but one for all unreachable members and one for all unhealthy members."""
 

@@ -367,6 +367,11 @@ def _slot_ranges(owned: tuple[tuple[int, int, Address], ...]) -> tuple[SlotRange
     return tuple(SlotRange(first, last, primary, ()) for first, last, primary in owned)
 
 
+def is_stand_alone(view: NodeView | str) -> bool:
+    """Whether it belongs to no cluster. A member of a group looks similar to a login with few rights."""
+    return isinstance(view, NodeView) and not view.cluster and "grapevine_election_state" not in view.info
+
+
 async def client_map(address: Address) -> tuple[SlotRange, ...]:
     """CLUSTER SLOTS of one member, which has the addresses that clients use. Raises as `observe`."""
     return parse_slots(await call_as_tool(address, "CLUSTER", "SLOTS"), address)

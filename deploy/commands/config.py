@@ -1,4 +1,4 @@
-"""`grapevine config`: sets, shows and resets the parameters of a whole cluster."""
+"""`grapevine config`: sets, shows and resets the parameters of a whole cluster, or of a stand-alone node."""
 
 from __future__ import annotations
 
@@ -11,15 +11,13 @@ from typing import TYPE_CHECKING
 import trio
 
 from client.errors import Failed
-from client.inspection.node_view import Views
+from client.inspection.discovery import members_at
+from client.inspection.node_view import NodeView, Views, is_stand_alone
 from client.topology import Address
 from deploy.access_options import add_access
 from deploy.commands.target import any_member
-from deploy.operations.settings import (
-    change_settings,
-    cluster_members,
-    read_settings,
-)
+from deploy.operations.node_settings import change_node_settings, read_node_settings
+from deploy.operations.settings import change_settings, read_settings
 from node.config.argument_parser import Parser
 from node.config.config import describe_unknown
 from node.config.parameter_kinds import BadSize, BadValue
@@ -34,7 +32,8 @@ if TYPE_CHECKING:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "The cluster stores a setting, and gives it to all nodes and routers, also to later ones. It"
-        " overrides their configuration files. See docs/operate/settings.md."
+        " overrides their configuration files. A stand-alone node writes it into its file. See"
+        " docs/operate/settings.md."
     )
     actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
     change = actions.add_parser("set", help="set parameters for all members: all of them or none")
@@ -76,11 +75,19 @@ def config(
         words: names and values for `set`, names for `reset`, names or patterns for `get`.
     """
     pairs = _pairs(words, screen) if action == "set" else []
-    members = trio.run(cluster_members, address)
+    resets = words if action == "reset" else ()
+    members = trio.run(members_at, address)
+
+    if isinstance(node := members.get(address), NodeView) and is_stand_alone(node):
+        if action == "get":
+            _show_node(node, words, screen, as_json=as_json)
+            return 0
+        return change_node_settings(node, pairs, resets, screen, dry_run=dry_run)
+
     if action == "get":
         _show(members, words, screen, as_json=as_json)
         return 0
-    return change_settings(members, pairs, () if pairs else words, screen, dry_run=dry_run)
+    return change_settings(members, pairs, resets, screen, dry_run=dry_run)
 
 
 def _pairs(words: Sequence[str], screen: Screen) -> list[tuple[str, str]]:
@@ -120,6 +127,16 @@ def _show(members: Views, patterns: Sequence[str], screen: Screen, *, as_json: b
         screen.note("the cluster has no settings: each member uses its own configuration")
     for reason in sorted(silent.values()):
         screen.note(f"no values from {reason}")
+
+
+def _show_node(node: NodeView, patterns: Sequence[str], screen: Screen, *, as_json: bool) -> None:
+    found = trio.run(read_node_settings, node, _names(patterns))
+    if as_json:
+        place = [str(node.address)]
+        shown = {name: {"cluster": None, "members": {value: place}} for name, value in found.items()}
+        print(json.dumps({"parameters": shown, "no_answer": []}, indent=1))
+    else:
+        screen.rows(("parameter", "in use"), [(name, _printable(value)) for name, value in found.items()])
 
 
 def _names(patterns: Sequence[str]) -> list[str]:

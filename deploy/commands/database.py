@@ -11,6 +11,7 @@ import trio
 
 from client.errors import Failed
 from client.inspection.crossslot import SPLITS
+from client.inspection.discovery import members_at
 from client.settings import values_at
 from client.units import duration, size
 from deploy.access_options import add_access
@@ -19,7 +20,7 @@ from deploy.commands.target import any_member
 from deploy.following.acceptance import accepting, refusal, unaccepted
 from deploy.operations.database_kind import DatabaseChange
 from deploy.operations.kind_check import check_change
-from deploy.operations.settings import change_settings, cluster_members
+from deploy.operations.settings import change_settings
 from node.config.argument_parser import Parser
 from node.engine.data.database_layout import Place
 
@@ -88,7 +89,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
 
         # Before the change, so that no client meets a refusal in between.
         if options.split_batches:
-            change_settings(trio.run(cluster_members, address), [(SPLITS, "yes")], (), screen, dry_run=False)
+            change_settings(trio.run(members_at, address), [(SPLITS, "yes")], (), screen, dry_run=False)
     except Failed as error:
         screen.failed(f"{error}. Nothing was changed")
         return 1

@@ -10,12 +10,12 @@ import trio
 
 from client.call import call_ok
 from client.errors import Failed
+from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView
 from client.text import many
 from deploy.access_options import add_access
 from deploy.commands.target import any_member
 from deploy.local.access.password import make_password
-from deploy.operations.settings import cluster_members
 from node.cluster.gossip_keys import SEALING_STEPS
 from node.config.key_file import load_keyring
 from node.version import is_at_least
@@ -46,7 +46,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
 
 def seal(address: Address, file: Path, *, dry_run: bool) -> str:
     """Returns a sentence for the user. Raises Failed, or OSError and ValueError for the key file."""
-    members = [_able(each) for each in trio.run(cluster_members, address).values()]
+    members = [_able(each) for each in trio.run(members_at, address).values()]
     if not any(each.number("grapevine_gossip_accepts_plain") for each in members):
         return "the cluster bus already has a key"
     if dry_run:

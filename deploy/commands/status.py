@@ -1,4 +1,4 @@
-"""`grapevine status`: shows the members of a cluster and its health problems."""
+"""`grapevine status`: shows the members of a cluster, or a stand-alone node, and any health problems."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from client.inspection.discovery import (
 )
 from client.inspection.failover_history import collect
 from client.inspection.namespace_usage import Usage
-from client.inspection.node_view import NodeView
+from client.inspection.node_view import NodeView, is_stand_alone
 from client.text import many
 from client.topology import Address
 from client.units import limit_size, percent, size
@@ -70,7 +70,7 @@ def status(address: Address, screen: Screen, *, as_json: bool) -> int:
     if isinstance(view, str):
         screen.failed(explain_no_answer(address, view))
         return 1
-    if not view.cluster and "grapevine_election_state" in view.info:  # it would pass for a stand-alone node
+    if not view.cluster and not is_stand_alone(view):
         screen.failed(
             f"{address} belongs to a replication group, and this login lacks the permission for GRAPEVINE"
             " CLUSTER. For a group of grapevine manage, use the user grapevine or describe-replication-groups"
@@ -97,6 +97,9 @@ def _verdict(report: ClusterStatus) -> str:
         first, *others = report.troubles
         text = f"not healthy: {first.removeprefix('unhealthy: ')}"
         below = [many(len(others), "more problem")] if others else []
+    elif report.is_stand_alone:
+        text = f"healthy: a stand-alone node with {many(report.views[0].keys, 'key')}"
+        below = []
     else:
         shards = len({row.shard for row in report.rows if row.shard})
         routers = sum(row.role == "router" for row in report.rows)

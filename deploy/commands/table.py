@@ -13,6 +13,7 @@ class Command(NamedTuple):
         manages_processes: it starts or stops processes, so it has no default address.
         changes: it takes --dry-run and --yes, and names the cluster that it talks to.
         changing_actions: only these actions do.
+        needs_cluster: it makes no sense at a stand-alone node.
     """
 
     name: str
@@ -22,6 +23,7 @@ class Command(NamedTuple):
     manages_processes: bool = False
     changes: bool = False
     changing_actions: tuple[str, ...] = ()
+    needs_cluster: bool = False
 
 
 GROUPS: Final = {
@@ -34,6 +36,7 @@ GROUPS: Final = {
             talks=True,
             manages_processes=True,
             changes=True,
+            needs_cluster=True,
         ),
         Command(
             "restart",
@@ -42,6 +45,7 @@ GROUPS: Final = {
             talks=True,
             manages_processes=True,
             changes=True,
+            needs_cluster=True,
         ),
         Command(
             "apply",
@@ -57,7 +61,12 @@ GROUPS: Final = {
         ),
     ),
     "look at a cluster": (
-        Command("status", "show the members of a running cluster", "deploy.commands.status", talks=True),
+        Command(
+            "status",
+            "show the members and health of a cluster, or of one node",
+            "deploy.commands.status",
+            talks=True,
+        ),
         Command(
             "top",
             "show the busiest users, clients, commands and keys, live",
@@ -78,7 +87,7 @@ GROUPS: Final = {
     "change a cluster": (
         Command(
             "config",
-            "set, show or reset a parameter of a whole running cluster",
+            "set, show or reset a parameter of a whole cluster, or of one node",
             "deploy.commands.config",
             talks=True,
             changing_actions=("set", "reset"),
@@ -96,6 +105,7 @@ GROUPS: Final = {
             "deploy.commands.database",
             talks=True,
             changing_actions=("spread", "whole"),
+            needs_cluster=True,
         ),
         Command(
             "scale",
@@ -104,6 +114,7 @@ GROUPS: Final = {
             talks=True,
             manages_processes=True,
             changes=True,
+            needs_cluster=True,
         ),
         Command(
             "rebalance",
@@ -111,6 +122,7 @@ GROUPS: Final = {
             "deploy.commands.rebalance",
             talks=True,
             changes=True,
+            needs_cluster=True,
         ),
         Command(
             "drain",
@@ -118,6 +130,7 @@ GROUPS: Final = {
             "deploy.commands.drain",
             talks=True,
             changes=True,
+            needs_cluster=True,
         ),
         Command(
             "remove",
@@ -125,6 +138,7 @@ GROUPS: Final = {
             "deploy.commands.remove",
             talks=True,
             changes=True,
+            needs_cluster=True,
         ),
         Command(
             "enable-cluster",
@@ -133,6 +147,7 @@ GROUPS: Final = {
             talks=True,
             manages_processes=True,
             changes=True,
+            needs_cluster=True,
         ),
         Command(
             "seal",
@@ -140,6 +155,7 @@ GROUPS: Final = {
             "deploy.commands.seal",
             talks=True,
             changes=True,
+            needs_cluster=True,
         ),
         Command(
             "delete",
@@ -191,10 +207,11 @@ GROUPS: Final = {
             "deploy.commands.recover",
             talks=True,
             changes=True,
+            needs_cluster=True,
         ),
     ),
     "run one process": (
-        Command("node", "run one cache process"),
+        Command("node", "run one cache process, also in the place of redis-server"),
         Command("router", "run a router: one stable address for the whole cluster"),
         Command("pod", "run a node or router in a Kubernetes pod; the cluster forms itself"),
         Command("manage", "serve the Amazon ElastiCache API, with clusters on this machine or in Kubernetes"),

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import trio
 
-from client.inspection.discovery import BUSY_TIMEOUT_MS
-from client.inspection.node_view import NodeView, observe_all
+from client.inspection.discovery import BUSY_TIMEOUT_MS, HOW_TO_GET_A_CLUSTER
+from client.inspection.node_view import NodeView, is_stand_alone, observe_all
 from client.login import log_in_as, present_login
 from client.tls import present_tls, speak_tls
 from client.topology import Address, is_loopback
@@ -61,6 +61,7 @@ def named_member(options: argparse.Namespace, *, only_looks: bool = False) -> Ad
         address = _enter_here(options, changes=changes)
     else:
         address = _given_address(options)
+        _require_cluster(address, options)
 
     if changes:
         _announce(target_of(options).directory, address)
@@ -82,6 +83,7 @@ def local_directory(options: argparse.Namespace) -> Path:
 
     directory, named = target_of(options).directory or _find_directory(options), options.cluster_directory
     if directory is None:
+        _require_cluster(_given_address(options), options)
         raise BadOptions(
             f"no process of grapevine up on this machine answers at {_given_address(options)} with this"
             " login: name the cluster's directory with --dir"
@@ -102,6 +104,7 @@ def directory_or_address(options: argparse.Namespace) -> Path | Address:
         return _announced(directory)
 
     address = _given_address(options)
+    _require_cluster(address, options)
     _announce(None, address)
     return address
 
@@ -201,6 +204,18 @@ def _given_address(options: argparse.Namespace) -> Address:
         return enter(options)
     except ValueError as error:
         raise BadOptions(str(error)) from None
+
+
+def _require_cluster(address: Address, options: argparse.Namespace) -> None:
+    """Refuses a stand-alone node, if the command needs a cluster. The command reports any other trouble."""
+    command = COMMANDS[options.command]
+    if not command.needs_cluster or not is_stand_alone(trio.run(observe_all, [address])[address]):
+        return
+
+    way = HOW_TO_GET_A_CLUSTER
+    if command.name in ("down", "restart"):
+        way = f"Stop or restart it as you would redis-server: with systemctl, SIGTERM or SHUTDOWN. {way}"
+    raise BadOptions(f"{address} is a stand-alone node, and this command needs a cluster. {way}")
 
 
 def _keep_given_login(options: argparse.Namespace) -> None:

@@ -14,6 +14,7 @@ import trio
 from client.call import POLL_INTERVAL_S, Refused
 from client.errors import Failed
 from client.follow_status import FollowStatus, LinkStatus, parse_status
+from client.inspection.discovery import HOW_TO_GET_A_CLUSTER
 from client.resp import Reply
 from client.topology import Address
 from client.units import size
@@ -82,7 +83,7 @@ def require_follow(cluster: Layout) -> None:
     if not cluster.is_grapevine:
         raise Failed(
             f"{cluster.side} cannot follow: that takes a Grapevine cluster or replication group whose nodes"
-            " all have the command FOLLOW. For a stand-alone node, use REPLICAOF"
+            f" all have the command FOLLOW. For a stand-alone node, use REPLICAOF. {HOW_TO_GET_A_CLUSTER}"
         )
 
 

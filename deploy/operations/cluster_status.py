@@ -13,11 +13,18 @@ from client.inspection.cluster_checks import check_cluster
 from client.inspection.cluster_view import ClusterView, Row, build_rows
 from client.inspection.crashes import recent_crash
 from client.inspection.databases import databases_of, layout_of
-from client.inspection.health import REPORTED, find_troubles, judge, majority_trouble, read_only_state
+from client.inspection.health import (
+    REPORTED,
+    find_troubles,
+    judge,
+    majority_trouble,
+    read_only_state,
+    stand_alone_troubles,
+)
 from client.inspection.machine_loss import loss_trouble, machine_loss
 from client.inspection.member_health import ProblemKind
 from client.inspection.namespace_usage import total_usage
-from client.inspection.node_view import NodeView, Views
+from client.inspection.node_view import NodeView, Views, is_stand_alone
 from client.login import present_login
 from client.tls import present_tls
 from client.topology import Address, is_loopback
@@ -41,6 +48,7 @@ class ClusterStatus:
         answered = {where: each for where, each in seen.items() if isinstance(each, NodeView)}
         self.views = list(answered.values())
         self.rows = build_rows(seen)
+        self.is_stand_alone = is_stand_alone(view)
         self.shape = view.shape
         self.plain = any(each.plain for each in self.views)
         self.endpoints = {at: each.endpoints for at, each in answered.items() if any(each.endpoints.ports())}
@@ -57,7 +65,10 @@ class ClusterStatus:
         self.loss = machine_loss(seen) if view.cluster else None
         self.orphaned = _without_launcher(view) if is_loopback(address.host) else ""
 
-        self.troubles = find_troubles(seen, REPORTED, plain=self.plain)
+        if self.is_stand_alone:
+            self.troubles = stand_alone_troubles(view)
+        else:
+            self.troubles = find_troubles(seen, REPORTED, plain=self.plain)
         if lost := majority_trouble(seen):
             self.troubles.append(lost)
         if not self.troubles and self.loss is not None and (risk := loss_trouble(seen, self.loss)):

@@ -11,7 +11,6 @@ import trio
 
 from client.call import call_ok
 from client.errors import Failed
-from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView, Views, ask_each
 from client.settings import (
     REDIS_CONF,
@@ -157,14 +156,6 @@ def _stored(
         return shared_values(pairs, {}) if pairs else {shared_parameter(name).name: None for name in names}
     except SetError as error:
         raise Failed(str(error)) from None
-
-
-async def cluster_members(address: Address) -> Views:
-    """The members of the cluster at `address`. Raises Failed if there is none."""
-    members = await members_at(address)
-    if not any(isinstance(each, NodeView) and each.cluster for each in members.values()):
-        raise Failed(f"{address} is a stand-alone node, not a cluster: use CONFIG SET and CONFIG REWRITE")
-    return members
 
 
 async def _check(members: Views, values: Mapping[str, str | None]) -> list[str]:
