@@ -119,7 +119,7 @@ lifecycle: ## take every kind of data through every event, from an upgrade of th
 	@released="$$(sh tests/build_released.sh)" && $(BIN)/grapevine chaos lifecycle $${released:+--released "$$released"} $(ARGS)
 
 # It needs what lifecycle needs. ARGS goes to grapevine chaos lifecycle.
-owner: ## run an owner's scripts on a drop-in and on redis-server for ten minutes, and compare them
+owner: ## run an owner's scripts on a node or a drop-in and on redis-server for ten minutes, and compare them
 	$(PREPARE) run
 	@$(BIN)/grapevine chaos lifecycle --owner --minutes 10 --shrink-minutes 2 $(ARGS)
 

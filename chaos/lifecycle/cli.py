@@ -22,7 +22,8 @@ from chaos.lifecycle import machine
 from chaos.lifecycle.events import EVENTS, WALKS, Upgrade
 from chaos.lifecycle.hosting import has_redis_py
 from chaos.lifecycle.operator.access_steps import ACCESS_STEPS
-from chaos.lifecycle.operator.owner import OWNER_HABITS, PLAIN_STEPS, drawn_owner_events
+from chaos.lifecycle.operator.file_steps import FILE_STEPS
+from chaos.lifecycle.operator.owner import DROP_IN_OPTIONS, OWNER_HABITS, PLAIN_STEPS, drawn_owner_events
 from chaos.lifecycle.operator.run import HABITS, drawn_events
 from chaos.lifecycle.operator.steps import DRAWS
 from chaos.lifecycle.run import Plan, Result
@@ -99,7 +100,7 @@ def build_parser() -> argparse.ArgumentParser:
     person(
         "--owner",
         const="owner",
-        help="like --operator, but run an owner's scripts on a drop-in and on redis-server, and compare them",
+        help="like --operator, but run an owner's scripts on Grapevine and on redis-server, and compare them",
     )
     person(
         "--operator",
@@ -233,6 +234,9 @@ def main(argv: Sequence[str]) -> int:
             parser.error(
                 f"{event} is no step of --{options.person}" if options.person else f"{event} needs --{needed}"
             )
+    names = {event.partition(":")[0] for event in options.events or ()}
+    if names & DROP_IN_OPTIONS.keys() and (about_files := sorted(names & FILE_STEPS.keys())):
+        parser.error(f"{about_files[0]} is a step for the node: a drop-in does not keep Redis's files")
     if options.person == "owner" and not all(map(shutil.which, ("redis-server", "redis-cli"))):
         parser.error("--owner needs redis-server and redis-cli, version 7 or later")
     if options.restarts is None:

@@ -8,8 +8,8 @@ import pytest
 
 from chaos.lifecycle import machine
 from chaos.lifecycle.operator.access_steps import ACCESS_STEPS
+from chaos.lifecycle.operator.file_steps import FILE_STEPS
 from chaos.lifecycle.operator.look import Look
-from chaos.lifecycle.operator.move_steps import MOVE_STEPS
 from chaos.lifecycle.operator.owner import OWNER_HABITS, PLAIN_STEPS, drawn_owner_events
 from chaos.lifecycle.operator.owner_steps import OWNER_STEPS
 from chaos.lifecycle.operator.run import CHANGING
@@ -44,8 +44,7 @@ LEFT_OUT = {
     "tests/cluster/test_database_kind.py": "database",
     "tests/cluster/test_scale.py": "scale--ending",
     "tests/cluster/test_drop_in.py": "up--drop-in",
-    "tests/cluster/test_drop_in_dump.py": "up--no-keep-dump-path",
-    "tests/cluster/test_drop_in_data.py": "up--no-dump",
+    "they only name what has replaced them": "up--dump up--no-dump up--keep-dump-path up--no-keep-dump-path",
     "tests/cluster/test_routers.py": "up--routers scale--routers",
     "it needs keys, a store or a log": "backup--encryption-key-file backups--encryption-key-file"
     " backups--no-encryption backups--from restore--encryption-key-file restore--until restore--skip-types",
@@ -128,32 +127,48 @@ def test_a_cluster_that_demands_client_certificates_starts_and_is_corrected() ->
     assert "reset" not in operate("--seed", 10, "--events", "config_set:343")
 
 
+def own(seed: int, *names: str) -> None:
+    events = ",".join(f"{name}:{number}" for number, name in enumerate(names))
+    operate("--seed", seed, "--events", events, person="owner")
+
+
+either_server = pytest.mark.parametrize("server", [[], ["drop-in"]], ids=["node", "drop-in"])
+
+
 @pytest.mark.slow
 @pytest.mark.extended
 @needs(SYSTEM)
-def test_an_owners_scripts_see_what_they_see_with_redis() -> None:
-    operate("--seed", 1, "--events", "lines:0,signals:1,rewrite:3,edit:4,shutdown:5", person="owner")
+@either_server
+def test_an_owners_scripts_see_what_they_see_with_redis(server: list[str]) -> None:
+    own(1, *server, "lines", "signals", "rewrite", "edit", "shutdown")
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@needs(SYSTEM)
+def test_the_way_back_to_redis_with_a_dump_and_with_an_aof() -> None:
+    own(1, "trial_in_place", "way_back", "switch_log", "way_back")
 
 
 @pytest.mark.slow
 @pytest.mark.long
 @needs(SYSTEM)
-def test_each_of_an_owners_steps() -> None:
-    events = [f"{name}:{number}" for number, name in enumerate(["kept-path", "short-move", *OWNER_STEPS])]
-    operate("--seed", 2, "--events", ",".join(events), person="owner")
+@either_server
+def test_each_of_an_owners_steps(server: list[str]) -> None:
+    own(2, *server, "short-move", *OWNER_STEPS)
 
 
 @pytest.mark.slow
 @pytest.mark.long
 @needs(SYSTEM)
-def test_each_of_an_owners_moves_and_restores() -> None:
-    events = [f"{name}:{number}" for number, name in enumerate(["kept-path", *MOVE_STEPS])]
-    operate("--seed", 4, "--events", ",".join(events), person="owner")
+@pytest.mark.parametrize("habits", [[], ["log"]], ids=["dump", "aof"])
+def test_each_of_an_owners_habits_with_files(habits: list[str]) -> None:
+    own(4, *habits, *sorted(FILE_STEPS, key=lambda name: name == "switch_log"))
 
 
 @pytest.mark.slow
 @pytest.mark.long
 @needs(SYSTEM)
-def test_each_of_an_owners_changes_of_access() -> None:
-    events = [f"{name}:{number}" for number, name in enumerate(["users", "network", *ACCESS_STEPS])]
-    operate("--seed", 1, "--events", ",".join(events), person="owner")
+@either_server
+def test_each_of_an_owners_changes_of_access(server: list[str]) -> None:
+    own(1, *server, "users", "network", *ACCESS_STEPS)

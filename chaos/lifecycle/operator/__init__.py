@@ -1,1 +1,1 @@
-"""Random sequences on a small real cluster: `chaos lifecycle --operator`, and `--owner` for a drop-in."""
+"""Random sequences on a small real cluster: `chaos lifecycle --operator`, and `--owner` beside Redis."""

@@ -186,7 +186,7 @@ async def rolling_edit(server: Guarded, rng: Random) -> object:
 
 
 async def rolling_restart(server: Guarded, _rng: Random) -> object:
-    """It keeps what commands have changed. Redis runs on."""
+    """It keeps what commands have changed. Redis and the node run on."""
     if server.cluster is None:
         return 0
     await server.until_healthy()

@@ -1,4 +1,4 @@
-"""A redis-server or a drop-in, as its owner's scripts see it: a command, a redis.conf, a pid and a port."""
+"""A redis-server, a node or a drop-in, as its owner sees it: a command, a redis.conf, a pid and a port."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ from deploy.local.processes import PROC, ProcessKey, identify, is_alive, send_si
 from node.config.config_file import split_words
 
 REDIS: Final = "redis-server"
-DEFAULT_CLUSTER: Final = ".cluster"
 DATABASES: Final = (0, 1, 9)
 WAIT_S: Final = 60  # only a failure takes that long
 POLL_INTERVAL_S: Final = 0.02
@@ -39,10 +38,11 @@ class Owned:
         first_port: edits may choose one of the next few.
     Attributes:
         command: the words before the path of redis.conf.
-        keeps_path: its dump is in the `dir` of redis.conf.
-        data: that `dir`.
-        cluster: a drop-in's `--dir`; None for Redis.
-        restore: the file that a drop-in's command names with `--restore`.
+        options: the words after it.
+        program: the words that start `grapevine`; none for Redis.
+        data: the `dir` of redis.conf.
+        cluster: a drop-in's `--dir`; None for Redis and the node.
+        keeps_rules: no step puts `save ""` into redis.conf. A cluster would then drop its last snapshot.
     """
 
     def __init__(self, name: str, home: Path, first_port: int) -> None:
@@ -50,11 +50,12 @@ class Owned:
         self.home = home
         self.first_port = first_port
         self.command = [REDIS]
-        self.keeps_path = True
+        self.options: list[str] = []
+        self.program: Sequence[str] = ()
         self.conf = home / "redis.conf"
         self.data = home / "data"
         self.cluster: Path | None = None
-        self.restore: Path | None = None
+        self.keeps_rules = False
         self.port = first_port
         self.password = ""
         self._process: ServerProcess | None = None
@@ -80,8 +81,8 @@ class Owned:
     # ---- directories -------------------------------------------------------------------------------------
 
     @property
-    def directories(self) -> list[Path]:
-        return [self.data] if self.cluster is None else [self.data, self.cluster]
+    def dump(self) -> Path:
+        return self.data / (self.line("dbfilename") or "dump.rdb")
 
     def use_dir(self, data: Path) -> None:
         self.data = data
@@ -110,11 +111,7 @@ class Owned:
         self.port = int(self.line("port"))
         self.password = self.line("requirepass")
 
-        words = [*self.command, str(self.conf)]
-        if self.cluster not in (None, self.home / DEFAULT_CLUSTER):
-            words += ["--dir", str(self.cluster)]
-        if self.restore is not None:
-            words += ["--restore", str(self.restore)]
+        words = [*self.command, str(self.conf), *self.options]
         log = self.home / f"start-{self._starts}.log"
         self._process = ServerProcess(self.name, words, log, cwd=self.home)
 
@@ -177,8 +174,10 @@ class Owned:
 
     async def tool(self, *words: str) -> tuple[int | None, str]:
         """The exit status and the output of a grapevine command."""
-        program = self.command[: self.command.index("up")]
-        return await run_command([*program, *words, "--dir", str(self.cluster)], within_s=3 * WAIT_S)
+        target = ["--dir", str(self.cluster)]
+        if self.cluster is None:
+            target = ["--port", str(self.port), *self._login_options]
+        return await run_command([*self.program, *words, *target], within_s=3 * WAIT_S)
 
     async def until_healthy(self) -> str:
         """The output of `grapevine status`, once all processes run and the replicas are in sync."""
@@ -186,7 +185,7 @@ class Owned:
         with trio.move_on_after(WAIT_S):
             while True:
                 status, output = await self.tool("status")
-                if status == 0 and "stop it" in self.output:
+                if status == 0 and (self.cluster is None or "stop it" in self.output):
                     return output
         raise Failure(f"grapevine status says: {output[-600:]}")
 
@@ -207,11 +206,14 @@ class Owned:
             case reply:
                 raise Failure(f"{self.name} answers CONFIG GET {name} with {reply!r}")
 
+    @property
+    def _login_options(self) -> list[str]:
+        return ["--no-auth-warning", "-a", self.password] if self.password else []
+
     async def cli(self, words: Sequence[str]) -> int | None:
         """The exit status of redis-cli."""
-        login = ["--no-auth-warning", "-a", self.password] if self.password else []
         status, _ = await run_command(
-            ["redis-cli", "-e", "-p", str(self.port), *login, *words], within_s=WAIT_S
+            ["redis-cli", "-e", "-p", str(self.port), *self._login_options, *words], within_s=WAIT_S
         )
         return status
 

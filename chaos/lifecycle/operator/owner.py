@@ -1,4 +1,4 @@
-"""Runs an owner's steps on redis-server and on a drop-in, and compares all that the owner and a client see.
+"""Runs an owner's steps on redis-server and on a node or a drop-in, and compares all that they show.
 
 Both begin as a redis-server with the same data. On the day of the move, one gets another command.
 """
@@ -23,44 +23,49 @@ from chaos.lifecycle.operator.access_steps import (
     write_network,
     write_users,
 )
-from chaos.lifecycle.operator.move_steps import MOVE_STEPS
-from chaos.lifecycle.operator.owned import DEFAULT_CLUSTER, Owned
+from chaos.lifecycle.operator.file_steps import FILE_STEPS
+from chaos.lifecycle.operator.owned import Owned
 from chaos.lifecycle.operator.owner_certificates import write_certificates
 from chaos.lifecycle.operator.owner_steps import OWNER_STEPS, edit_lines, interrupt_start, look, write
 from client.tls import take_detour
 
 STEPS: Final = 10
 SHOWN_MAX: Final = 8  # differences
-OPTIONS: Final = {
-    "kept-path": ("--keep-dump-path",),
+DROP_IN_OPTIONS: Final = {
+    "drop-in": (),
     "shards": ("--shards", "2"),
     "no-replica": ("--replicas", "0"),
     "routers": ("--routers", "2"),
 }
-OWNER_HABITS: Final = (*OPTIONS, "log", "lines", "no-data", "short-move", "users", "network")
+"""Each of these habits chooses a drop-in in place of the node."""
+BEGINNINGS: Final = ("log", "lines", "no-data", "short-move")
+OWNER_HABITS: Final = (*DROP_IN_OPTIONS, *BEGINNINGS, "users", "network")
 """They come before the steps, and say how the move goes."""
-SHARES_WITH_MOVES: Final = {"kept-path": 0.7, "log": 0.4, "no-replica": 0.4, "shards": 0.2, "lines": 0.2}
 ABOUT_ACCESS: Final = frozenset({"users", "network", *ACCESS_STEPS})
-PLAIN_STEPS: Final = {**OWNER_STEPS, **MOVE_STEPS}
-BESIDE_MOVES: Final = ("power_failure", "short_start", "copy_back", "way_back", "edit")
+PLAIN_STEPS: Final = {**OWNER_STEPS, **FILE_STEPS}
+BESIDE_FILES: Final = ("power_failure", "short_start", "rewrite", "edit")
 BESIDE_ACCESS: Final = ("signals", "short_start")  # the other steps need a plain port and `default`
 
 
 def drawn_owner_events(seed: int) -> list[str]:
     """A few kinds of steps, each of them often, so that rare pairs meet.
 
-    Odd seeds are about access, and multiples of four about moves and restores.
+    Odd seeds are about access, and multiples of four about files. The others get a drop-in
+    half of the time.
     """
     rng = Random(seed)
     if seed % 2:
         kinds = [rng.choice(BESIDE_ACCESS), *rng.sample(list(ACCESS_STEPS), rng.randint(3, 6))]
-        habits = ["users", "network", *(each for each in OPTIONS if rng.random() < 0.2)]
+        habits = ["users", "network"]
     elif seed % 4 == 0:
-        kinds = [rng.choice(BESIDE_MOVES), *rng.sample(list(MOVE_STEPS), rng.randint(3, 6))]
-        habits = [each for each, share in SHARES_WITH_MOVES.items() if rng.random() < share]
+        kinds = [rng.choice(BESIDE_FILES), *rng.sample(list(FILE_STEPS), rng.randint(3, 6))]
+        habits = [each for each in ("log", "lines") if rng.random() < 0.5]
     else:
         kinds = ["edit", "change", *rng.sample(list(OWNER_STEPS), rng.randint(3, 6))]
-        habits = [each for each in OWNER_HABITS if each not in ABOUT_ACCESS and rng.random() < 0.3]
+        habits = [each for each in BEGINNINGS if rng.random() < 0.3]
+
+    if seed % 4 and rng.random() < 0.5:
+        habits += [each for each in DROP_IN_OPTIONS if each == "drop-in" or rng.random() < 0.25]
     return [f"{name}:{number}" for number, name in enumerate([*habits, *rng.choices(kinds, k=STEPS)])]
 
 
@@ -79,26 +84,28 @@ class Owner:
         self._habits = names.intersection(OWNER_HABITS)
         kind = Owned if ABOUT_ACCESS.isdisjoint(names) else Guarded
         self._redis = kind("Redis", directory / "redis", 6479)
-        self._drop_in = kind("the drop-in", directory / "drop-in", 6379)
+        self._ours = kind("Grapevine", directory / "grapevine", 6379)
+        self._redis.keeps_rules = self._ours.keeps_rules = not self._habits.isdisjoint(DROP_IN_OPTIONS)
 
     async def start(self) -> None:
         if isinstance(self._redis, Guarded):
             add_network()
             take_detour(trio.open_tcp_stream)  # for Redis 7.0, only 127.0.0.1 is local
             write_certificates(self._redis.home.parent)
-        for server in (self._redis, self._drop_in):
+        for server in (self._redis, self._ours):
             await self._before_the_move(server, Random(self._seed))
 
-        options = [word for name, words in OPTIONS.items() if name in self._habits for word in words]
-        options += ["--no-keep-dump-path"] * ("kept-path" not in self._habits)
-        self._drop_in.command = [*self._program, "up", "--drop-in", "--fork", *options, "--config"]
-        self._drop_in.cluster = self._drop_in.home / DEFAULT_CLUSTER
-        self._drop_in.keeps_path = "kept-path" in self._habits
+        self._ours.program = self._program
+        self._ours.command = [*self._program, "node"]
+        if chosen := sorted(self._habits.intersection(DROP_IN_OPTIONS)):
+            options = [word for name in chosen for word in DROP_IN_OPTIONS[name]]
+            self._ours.command = [*self._program, "up", "--drop-in", "--fork", *options, "--config"]
+            self._ours.cluster = self._ours.home / ".cluster"
 
         await self._redis.start()
         if "short-move" in self._habits:
-            await interrupt_start(self._drop_in, Random(self._seed))
-        await self._drop_in.start()
+            await interrupt_start(self._ours, Random(self._seed))
+        await self._ours.start()
 
     async def _before_the_move(self, server: Owned, rng: Random) -> None:
         if "log" in self._habits:
@@ -137,12 +144,12 @@ class Owner:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(take_at, self._redis)
-            nursery.start_soon(take_at, self._drop_in)
+            nursery.start_soon(take_at, self._ours)
         sys.stdout.write(f"  {time.monotonic() - began_s:5.1f} s  {event}\n")
         sys.stdout.flush()
 
         wanted = seen[self._redis]
-        found = seen[self._drop_in]
+        found = seen[self._ours]
         if differing := [key for key in wanted | found if wanted.get(key) != found.get(key)]:
             raise Failure(
                 "; ".join(
@@ -153,6 +160,6 @@ class Owner:
     async def finish(self) -> None:
         """Whatever has happened, a last restart must change nothing, and no process may have crashed."""
         await self.take("signals:-1")
-        for log in self._drop_in.home.rglob("*.log"):
+        for log in self._ours.home.rglob("*.log"):
             if "Traceback" in (text := log.read_text(errors="replace")):
                 raise Failure(f"{log.name}: {text[text.index('Traceback') :][:2000]}")

@@ -1,4 +1,4 @@
-"""The scripts of a server's owner. Each runs with the same random choices on redis-server and on a drop-in.
+"""The scripts of a server's owner. Each runs with the same random choices on redis-server and on Grapevine.
 
 A step begins and ends with a running server, and returns what the owner has noticed.
 """
@@ -25,7 +25,7 @@ from client.resp import ErrorReply, Reply
 READER_PORT_OFFSET: Final = 200
 BALLAST_COUNT: Final = 300_000
 BALLAST_DATABASE: Final = 5
-START_S: Final = 3  # about the length of a drop-in's start
+START_S: Final = 3  # about the length of a drop-in's start; a node's is shorter
 # What the lines of redis.conf may say. None: there is no such line.
 LINES: Final[Mapping[str, tuple[str | None, ...]]] = {
     "save": (None, '""', "900 1"),
@@ -165,7 +165,7 @@ async def short_start(server: Owned, rng: Random) -> None:
     await server.start()
 
 
-# ---- files -----------------------------------------------------------------------------------------------
+# ---- saves -----------------------------------------------------------------------------------------------
 
 
 async def save(server: Owned, rng: Random) -> object:
@@ -183,13 +183,9 @@ async def save(server: Owned, rng: Random) -> object:
     return shown(reply)
 
 
-async def nightly_copy(server: Owned, rng: Random) -> object:
-    return await save(server, rng), await _content(await dump_of(server), server)
-
-
 async def remote_copy(server: Owned, _rng: Random) -> object:
     copy = server.home / "remote.rdb"
-    return await fetch_dump(server, copy) or await _content(copy, server)
+    return await fetch_dump(server, copy) or await content_of(copy, server)
 
 
 async def fetch_dump(server: Owned, path: Path) -> int | None:
@@ -204,49 +200,20 @@ async def fetch_dump(server: Owned, path: Path) -> int | None:
     return status
 
 
-async def way_back(server: Owned, _rng: Random) -> object:
-    """What Redis finds in the dump after a stop. Without `save` rules, the owner asks for one."""
-    dump = await dump_of(server)
-    if await server.parameter("save"):
-        await server.stop()
-    else:
-        await server.save_and_stop()
-    content = await _content(dump, server)
-    await server.start()
-    return content
-
-
-async def copy_back(server: Owned, rng: Random) -> None:
-    """Undoes an accident. With a log, Redis would ignore the dump."""
-    if server.line("appendonly") == "yes":
-        return
-    dump = await dump_of(server)
-    await save(server, rng)
-    copy = shutil.copy2(dump, server.home / "copy.rdb")
-
-    await (server.ask("FLUSHALL") if rng.random() < 0.5 else write(server, rng))
-    await (server.kill() if rng.random() < 0.3 else server.stop())
-    rng.choice((shutil.copy, shutil.copy2))(copy, dump)
-    if rng.random() < 0.3:
-        await interrupt_start(server, rng)
-    await server.start()
-
-
-async def dump_of(server: Owned) -> Path:
-    if server.keeps_path:
-        return server.data / "dump.rdb"
-    return Path(await server.parameter("dir"), await server.parameter("dbfilename"))
-
-
-async def _content(dump: Path, server: Owned) -> object:
-    """What a redis-server reads from this file."""
-    if not await trio.Path(dump).exists():
+async def content_of(backup: Path, server: Owned) -> object:
+    """What a redis-server reads from this dump, or from this directory of an AOF."""
+    if not await trio.Path(backup).exists():
         return "no file"
     with TemporaryDirectory(dir=server.home.parent) as home:
         reader = Owned(
-            f"Redis with the dump of {server.name}", Path(home), server.first_port + READER_PORT_OFFSET
+            f"Redis with the backup of {server.name}", Path(home), server.first_port + READER_PORT_OFFSET
         )
-        shutil.copy(dump, reader.data / "dump.rdb")
+        if await trio.Path(backup).is_dir():
+            reader.edit("appendonly", "yes")
+            shutil.copytree(backup, reader.data / "appendonlydir")
+        else:
+            shutil.copy(backup, reader.dump)
+
         await reader.start()
         content = await reader.read()
         await reader.kill()
@@ -259,6 +226,8 @@ async def _content(dump: Path, server: Owned) -> object:
 def edit_lines(server: Owned, rng: Random) -> None:
     for start in rng.sample(list(LINES), rng.randint(2, 6)):
         server.edit(start, rng.choice(LINES[start]))
+    if server.keeps_rules and not server.line("save"):
+        server.edit("save", None)
     if rng.random() < 0.3:
         server.edit("port", str(server.first_port + rng.randrange(3)))
     if rng.random() < 0.3:
@@ -280,13 +249,16 @@ async def change(server: Owned, rng: Random) -> list[object]:
 
 
 async def rewrite(server: Owned, rng: Random) -> object:
-    return await change(server, rng), shown(await server.ask("CONFIG", "REWRITE"))
+    replies = await change(server, rng)
+    if server.keeps_rules and not await server.parameter("save"):
+        await server.ask("CONFIG", "SET", "save", "900 1")
+    return replies, shown(await server.ask("CONFIG", "REWRITE"))
 
 
 async def config_command(server: Owned, rng: Random) -> object:
     """`grapevine config set` is CONFIG SET and an edit of that one line."""
     name, value = rng.choice((("timeout", "700"), ("hz", "20"), ("maxmemory", "90mb")))
-    if server.cluster is not None:
+    if server.program:
         await server.until_healthy()
         status, output = await server.tool("config", "set", name, value)
         return status and output
@@ -330,7 +302,7 @@ async def look(server: Owned) -> dict[str, object]:
 OWNER_STEPS: Final[Mapping[str, Callable[[Owned, Random], Awaitable[object]]]] = {
     step.__name__: step
     for step in (
-        signals, stop_service, shutdown, wrong_shutdown, power_failure, short_start, save, nightly_copy,
-        remote_copy, way_back, copy_back, edit, change, rewrite, config_command, busy_stop, health_check,
+        signals, stop_service, shutdown, wrong_shutdown, power_failure, short_start, save, remote_copy,
+        edit, change, rewrite, config_command, busy_stop, health_check,
     )
 }  # fmt: skip
