@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from bench import exchanges
 from bench.exchange_rows import EXCHANGES, PASSWORD, SPREAD, VALUE, Exchange, Step
-from bench.exchanges import Endpoint, Load, launched_behind_proxy, lone_redis, pids_of
+from bench.exchanges import Endpoint, Load, launched_behind_proxy, lone_server, pids_of
 from bench.harness import load
 from bench.harness.cgroups import cpu_quota, own_cgroup
 from bench.harness.client import CommandRefused
@@ -179,7 +179,7 @@ def measure(
         CommandRefused, LoadFailed, ServerFailed: Redis or cgroups are missing, or something has failed.
     """
     rows = {}
-    with lone_redis(exchanges.newest_redis(), directory / "redis") as redis:
+    with lone_server(exchanges.newest_redis(), directory / "redis") as redis:
         for name in (each for each in QUOTA_ROUTERS if each in names):
             rows[name] = _under_quota(QUOTA_ROUTERS[name], redis, directory / name, rounds)
             print(

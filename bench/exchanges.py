@@ -126,7 +126,8 @@ def exchanging(exchange: Exchange, port: int) -> Iterator[Load]:
         clients.close()
 
 
-def _load(name: str, port: int) -> AbstractContextManager[Load]:
+def load_of(name: str, port: int) -> AbstractContextManager[Load]:
+    """The load of this row of TITLES."""
     if name in JOB_QUEUES:
         return JOB_QUEUES[name].working(f"redis://:{PASSWORD}@127.0.0.1:{port}/{WHOLE}")
     return exchanging(EXCHANGES[name], port)
@@ -162,8 +163,8 @@ def _cluster(directory: Path, shards: int, program: str | None = None) -> Iterat
 
 
 @contextmanager
-def lone_redis(kind: Kind, directory: Path) -> Iterator[Endpoint]:
-    """One Redis with the password."""
+def lone_server(kind: Kind, directory: Path) -> Iterator[Endpoint]:
+    """One Redis or stand-alone node with the password."""
     with running(kind, directory) as server:
         with Client(server.port) as client:
             client.ask([encode_command("CONFIG", "SET", "requirepass", PASSWORD)])
@@ -247,7 +248,7 @@ def measure(
     with ExitStack() as stack:
         endpoints = {
             OURS: stack.enter_context(_cluster(directory / OURS, shards)),
-            "redis": stack.enter_context(lone_redis(redis, directory / "redis")),
+            "redis": stack.enter_context(lone_server(redis, directory / "redis")),
         }
         if also is not None:
             endpoints[OTHER_INSTALLATION] = stack.enter_context(_cluster(directory / "other", shards, also))
@@ -258,7 +259,7 @@ def measure(
                 print(f"{name:14}not measured: {JOB_QUEUES[name].remedy}")
                 continue
             count = JOBS_PER_TURN if name in JOB_QUEUES else EXCHANGES_PER_TURN
-            turns = take_turns(partial(_load, name), count, endpoints, rounds)
+            turns = take_turns(partial(load_of, name), count, endpoints, rounds)
             rows[name] = figures = figures_of(turns[OURS], turns["redis"])
             print(_line(name, figures), flush=True)
             if also is not None:

@@ -116,6 +116,9 @@ BENCHMARKS: Final = {
     "stalls": Benchmark(
         "how long each command's long requests delay the lease", "tests.cluster.stall_figures"
     ),
+    "stand_alone": Benchmark(
+        "one client's GET and a Celery job at a node, beside Redis", "bench.stand_alone"
+    ),
     "short_connections": Benchmark("CPU time to connect, ask once and close", "bench.short_connections"),
     "kind-pause": Benchmark("the pause while a database becomes spread or whole", "bench.kind_pause"),
     "sweep": Benchmark("CPU time of every command at each interface, beside the better peer", "bench.sweep"),
