@@ -528,9 +528,13 @@ class Node:
         )
         self.settings.applied.on_namespaces = self.namespaces.take_decision
 
+        siblings = self.users.siblings
+        if siblings is not None and siblings.follow_conf():
+            self.persistence.stored.gets_rules_back = bool(self.config.text("save"))
+
         with self.persistence.before_loading():
             self.settings.apply()
-            if self.users.siblings is not None and self.users.siblings.resumes_log():
+            if siblings is not None and siblings.resumes_log():
                 self.config.set_many([("appendonly", "yes")])
 
     def _during_halt(self, nursery: trio.Nursery) -> None:

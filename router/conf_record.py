@@ -11,8 +11,8 @@ from typing import Final
 
 from gossip.state import replace_file
 from node.config.json_record import file_in, read_json_record, write_json_record
+from node.config.siblings import CONF_RECORD
 
-RECORD_FILE: Final = "redis-conf.json"
 FORMAT: Final = 1
 OF_THE_LAUNCHER: Final = ("pidfile", "logfile", "daemonize", "supervised")
 TLS_FILES: Final = (
@@ -48,12 +48,12 @@ class ConfRecord:
 
 def read_conf_record(directory: Path) -> ConfRecord | None:
     """None if the cluster in `directory` follows no file. Raises Failed if the record cannot be read."""
-    return read_json_record(file_in(directory, RECORD_FILE), ConfRecord, FORMAT, "start again with --config")
+    return read_json_record(file_in(directory, CONF_RECORD), ConfRecord, FORMAT, "start again with --config")
 
 
 def write_conf_record(directory: Path, record: ConfRecord | None) -> None:
     """None removes it. Raises OSError; the old record then stays."""
-    path = directory / RECORD_FILE
+    path = directory / CONF_RECORD
     if record is None:
         path.unlink(missing_ok=True)
     else:

@@ -7,6 +7,7 @@ import subprocess
 from unittest.mock import Mock
 
 import pytest
+from redis import Redis
 
 from client.topology import Address
 from deploy.backups.restore import RestoreWish, restore
@@ -191,6 +192,27 @@ def test_a_backup_that_cannot_be_loaded_costs_no_data(drop_in):
     assert drop_in.up("--restore", str(backup)).returncode == 1
     drop_in.start()
     assert day_at(drop_in.port) == "move"
+
+
+def test_a_snapshot_outlasts_a_command_that_turns_saves_off_but_not_an_edit(drop_in):
+    drop_in.start()
+    for restarts in (False, True):
+        with Redis(port=drop_in.port) as client:
+            client.config_set("save", "")
+        write_day(drop_in.port, "unsaved")
+        assert not restarts or drop_in.run("restart", "--yes").returncode == 0
+        write_day(drop_in.port, "unsaved")
+        drop_in.stop()
+
+        drop_in.start()
+        assert day_at(drop_in.port) == "move"
+
+    drop_in.configure('save ""')
+    for day in ("move", None):
+        drop_in.stop()
+        drop_in.start()
+        assert day_at(drop_in.port) == day
+        write_day(drop_in.port, "unsaved")
 
 
 def test_a_log_that_was_turned_off_does_not_return(drop_in):

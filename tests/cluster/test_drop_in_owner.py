@@ -12,7 +12,7 @@ from deploy.local.first_start import OPENED_FILE
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, write_record
 from deploy.operations import restart_remote
-from router.conf_record import RECORD_FILE
+from node.config.siblings import CONF_RECORD
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
 from tests.cluster.owned_drop_in import DropIn
@@ -78,7 +78,7 @@ def test_data_that_0_10_has_left_without_formed_stays(server):
     server.run("down")
     write_record(server.home, replace(existing_record(server.home), formed=False))
     (server.home / OPENED_FILE).unlink()
-    (server.home / RECORD_FILE).unlink()
+    (server.home / CONF_RECORD).unlink()
 
     assert re.search(r"kept from an earlier --set.* timeout\b", server.up())
     assert server.ask("GET a") == "1"
