@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 RESTORED_MAX: Final = 20  # names in the record
 NO_DUMP: Final = (
     "the drop-in writes no dump there, so let backup jobs run grapevine backup --to FILE.rdb, or redis-cli"
-    " --rdb. To keep Redis's files and your jobs, use grapevine node redis.conf (docs/reference/drop-in.md)"
+    " --rdb. To keep Redis's files and your jobs, use grapevine node redis.conf (docs/start/replace-redis.md)"
 )
 
 

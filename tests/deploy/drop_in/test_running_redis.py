@@ -63,9 +63,10 @@ async def test_one_at_another_port_is_asked_for_its_file(
     assert await trio.to_thread.run_sync(is_redis_running, redis, {free_port()}, password) == is_running
 
 
-async def test_a_stand_alone_node_is_found_by_its_lock(tmp_path, nursery, redis):
-    await start_node(nursery, tmp_path, f"dir={tmp_path}")
-    assert is_redis_running(redis, (), "")
+@pytest.mark.parametrize("name", ["dump.rdb", "other.rdb"])
+async def test_a_stand_alone_node_is_found_by_its_lock(tmp_path, nursery, redis, name):
+    await start_node(nursery, tmp_path, f"dir={tmp_path}", f"dbfilename={name}")
+    assert is_redis_running(redis, (), "") == (name == "dump.rdb")
 
 
 @pytest.mark.parametrize("told", ["dir", "dbfilename"])
