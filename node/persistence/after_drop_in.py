@@ -79,4 +79,7 @@ def _replaced_by(dump: Path, files: Files) -> list[str] | None:
 def _is_by_grapevine(manifest: Path, files: Files) -> bool:
     """A node that has started from the dump begins its own log, and may never save again."""
     bases = [each for each in log_files(manifest) if each.name.endswith(".base.rdb")]
-    return any(b"grapevine-ver" in facts_in(files.content(each, HEAD_BYTES, True)) for each in bases)
+    try:
+        return any(b"grapevine-ver" in facts_in(files.content(each, HEAD_BYTES, True)) for each in bases)
+    except SealError:  # Redis encrypts nothing, and the loading names the missing key
+        return True
