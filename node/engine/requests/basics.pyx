@@ -15,11 +15,23 @@ from node.engine.requests.databases import is_own_number
 from node.engine.requests.refused_select import forget_refused_select, note_refused_select
 from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError, Failure
 
+cdef tuple DISK_FAILURES = (b"MISCONF Redis is configured", b"MISCONF Errors writing")
+
+
+# As in Redis, a health check then fails. A member answers, because the others would take it for failed.
+cdef bint _reports_disk_failure(Session s) except -1:
+    if s.apply_stream or s.running_script_or_multi or s.engine.read_only:
+        return False
+    return s.engine.write_refusal.startswith(DISK_FAILURES) and s.engine.context.cluster is None
+
 
 cdef int _ping(Session s) except -1:
     cdef Span text
     if s.argc > 2:
         return s.reply_error("ERR wrong number of arguments for 'ping' command")
+    if s.engine.write_refusal is not None and _reports_disk_failure(s):
+        return s.reply_error_bytes(s.engine.write_refusal)
+
     if s.subscriptions is not None and s.resp == 2:  # subscribed RESP2 clients expect the reply in the form of a message
         s.reply_array(2)
         s.reply_bulk(span_of(<const char *> b"pong", 4))

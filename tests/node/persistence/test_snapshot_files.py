@@ -132,6 +132,7 @@ def test_without_a_directory_to_write_to_writes_stop_until_it_is_back(tmp_path: 
         for stops in (b"no", b"yes"):
             node.call(b"CONFIG", b"SET", b"stop-writes-on-bgsave-error", stops)
             assert ("MISCONF" in str(node.call(b"SET", b"a", b"2"))) == (stops == b"yes")
+            assert ("MISCONF" in str(node.call(b"PING"))) == (stops == b"yes")
         (directory / "dump.rdb.new").rmdir()
         wait_until(lambda: node.info("rdb_last_bgsave_status") == "ok")
         wait_until(lambda: "MISCONF" not in str(node.call(b"SET", b"a", b"2")))
