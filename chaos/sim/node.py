@@ -185,6 +185,9 @@ class SimulatedShardRole(ShardRole):
     def shard_role(self) -> ShardRole:
         return self
 
+    def myself_for(self, _session: Session) -> str:
+        return self.id
+
     def pongs_ms(self, _member_ids: Iterable[str]) -> dict[str, int]:
         return {}
 
