@@ -1,4 +1,4 @@
-"""Gives the TLS lines of a drop-in's redis.conf their meaning in Redis (docs/reference/drop-in.md).
+"""Gives the TLS lines of a drop-in's redis.conf their meaning in Redis (docs/reference/access-control.md).
 
 The record's `router_port` is the TLS port, and the nodes have no other kind. So no port admits more than
 Redis did. Only a cold start changes anything, because running processes must keep knowing each other.
