@@ -529,8 +529,8 @@ class Node:
         self.settings.applied.on_namespaces = self.namespaces.take_decision
 
         siblings = self.users.siblings
-        if siblings is not None and siblings.follow_conf():
-            self.persistence.stored.gets_rules_back = bool(self.config.text("save"))
+        if siblings is not None and self.config.flag("router-hide-cluster"):
+            self.persistence.stored.keeps_snapshot = bool(self.config.text("save"))
 
         with self.persistence.before_loading():
             self.settings.apply()

@@ -11,8 +11,8 @@ from typing import Final
 
 from gossip.state import replace_file
 from node.config.json_record import file_in, read_json_record, write_json_record
-from node.config.siblings import CONF_RECORD
 
+CONF_RECORD: Final = "redis-conf.json"
 FORMAT: Final = 1
 OF_THE_LAUNCHER: Final = ("pidfile", "logfile", "daemonize", "supervised")
 TLS_FILES: Final = (

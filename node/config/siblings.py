@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from node.config.config import Config
 
 LAUNCHER_LOCK: Final = "cluster.lock"
-CONF_RECORD: Final = "redis-conf.json"
 RESUMES_LOG: Final = "cluster.resumes-log"  # exists while a start undoes CONFIG SET appendonly no
 
 
@@ -43,10 +42,6 @@ class Siblings:
     def has(self, kind: str, port: int) -> bool:
         """Whether the cluster has a 'node' or a 'router' at this port."""
         return exists(self.directory / f"{kind}-{port}")
-
-    def follow_conf(self) -> bool:
-        """Whether they are a drop-in with a redis.conf, whose next start ends what CONFIG SET has changed."""
-        return exists(self.directory / CONF_RECORD)
 
     def resumes_log(self) -> bool:
         """Whether the nodes must load their logs, although the cluster's setting still turns them off."""

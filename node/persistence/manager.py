@@ -541,7 +541,7 @@ class Persistence(DataFiles):
     async def load(self, *, keep_expired: bool, room_bytes: Callable[[], int | None] = lambda: None) -> None:
         """Loads what `stored.find` has found, and starts the AOF if it is on. See `StoredData.load`."""
         logged = self._config.flag("appendonly")
-        self._started_with_rules = bool(self._rules) or self.stored.gets_rules_back
+        self._started_with_rules = bool(self._rules) or self.stored.keeps_snapshot
         self._switching = True  # CONFIG SET appendonly takes effect after the loading
         await self.stored.load(keep_expired=keep_expired, room_bytes=room_bytes)
 

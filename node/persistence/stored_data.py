@@ -60,7 +60,7 @@ class StoredData:
             database 3 as `{db3}:b` in database 0.
         loaded_keys, loaded_expired: the keys of the last loading, and those that it left out.
         dropped_bytes: the bytes of a damaged AOF that were not loaded.
-        gets_rules_back: if `save` is off, that lasts only until the cluster stops. So the snapshot stays.
+        keeps_snapshot: only a command can have turned `save` off, which in Redis costs no snapshot.
     """
 
     def __init__(
@@ -82,7 +82,7 @@ class StoredData:
         self.loaded_keys = 0
         self.loaded_expired = 0
         self.dropped_bytes = 0
-        self.gets_rules_back = False
+        self.keeps_snapshot = False
 
         self._engine = engine
         self._replication = replication
@@ -159,7 +159,7 @@ class StoredData:
         )
 
         if self.has_file:
-            has_rules = bool(self._config.text("save")) or self.gets_rules_back
+            has_rules = bool(self._config.text("save")) or self.keeps_snapshot
             with self._saying_how_to_go_without(log=False), loading_file(self.path):
                 await self._blocking(partial(obey_mark, self._files, self.path, has_rules=has_rules))
 

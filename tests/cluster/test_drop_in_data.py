@@ -215,6 +215,20 @@ def test_a_snapshot_outlasts_a_command_that_turns_saves_off_but_not_an_edit(drop
         write_day(drop_in.port, "unsaved")
 
 
+def test_without_a_file_a_command_that_turns_saves_off_costs_no_snapshot(drop_in, monkeypatch):
+    monkeypatch.chdir(drop_in.home)
+    ports = ("--router-port", str(drop_in.port), "--port", str(drop_in.node_port))
+    words = grapevine_argv(["up", "--drop-in", "--detach", "--dir", str(drop_in.directory), *ports, *ALONE])
+    for _ in range(2):
+        subprocess.run(words, capture_output=True, check=True)
+        assert day_at(drop_in.port) == "move"
+
+        with Redis(port=drop_in.port) as client:
+            client.config_set("save", "")
+        write_day(drop_in.port, "unsaved")
+        drop_in.stop()
+
+
 def test_a_log_that_was_turned_off_does_not_return(drop_in):
     before = "move"
     for day, lines in (("first", ["appendonly yes"]), ("second", []), ("third", ["appendonly yes"])):

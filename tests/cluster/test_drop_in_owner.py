@@ -12,7 +12,7 @@ from deploy.local.first_start import OPENED_FILE
 from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, write_record
 from deploy.operations import restart_remote
-from node.config.siblings import CONF_RECORD
+from router.conf_record import CONF_RECORD
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
 from tests.cluster.owned_drop_in import DropIn
