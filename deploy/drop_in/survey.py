@@ -102,7 +102,7 @@ class Survey:
             redis_dir=Path(redis.dir),
             wants_marker=wants_marker,
             is_writable=os.access(redis.dir, os.W_OK | os.X_OK),
-            is_redis_running=(wants_marker or bool(self.files)) and self._is_redis_running(redis),
+            is_redis_running=(wants_marker or bool(self.files)) and self._is_redis_running(redis, marked),
             foreign_claim=None if marked is None else self._foreign_claim(redis, marked),
             former_marker=self._former_marker(redis),
         )
@@ -204,8 +204,11 @@ class Survey:
                 return self._examine(found[0].absolute())
         return None
 
-    def _is_redis_running(self, redis: RedisFiles) -> bool:
+    def _is_redis_running(self, redis: RedisFiles, marked: Path | None) -> bool:
         config = self._config
+        if marked is not None and not self.files:  # its port proves nothing now: a router may have it
+            return is_redis_running(redis, (), "" if config is None else config.text("requirepass"))
+
         if config is not None and self._options.config_file is not None:
             ports = {config.integer("port"), config.integer("tls-port")}
             return is_redis_running(redis, ports - {0}, config.text("requirepass"))

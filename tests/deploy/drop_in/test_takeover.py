@@ -21,7 +21,10 @@ from node.config.config import Config, StartError
 from node.persistence.after_drop_in import LABEL_FIELD, check_after_drop_in
 from node.persistence.redis_files import RedisFiles, digest_of, folder_digest
 from node.snapshots.disk import Files
+from tests.cluster.asking import last
 from tests.support.dump_files import rdb
+from tests.support.oracle import RedisServer
+from tests.support.peers import SYSTEM, needs
 
 RECORD = ClusterRecord(1, 0, 7000, 6379, settings=preset_beside(()), formed=True)
 
@@ -101,6 +104,18 @@ def test_a_first_start_that_no_client_has_used_gives_redis_its_files_back(home, 
     assert home.names() & before == {each for each in before if "/a.aof" in each}
     takeover.undo_first_start(home.cluster)
     assert home.names() == before
+
+
+@needs(SYSTEM)
+def test_after_the_takeover_another_server_at_its_port_makes_no_trial(home):
+    home.start()
+    with RedisServer() as other:
+        assert last(other.port, "CONFIG SET requirepass unknown") == "OK"
+        home.configure(f"port {other.port}")
+        assert list(home.start().describe()) == []
+
+        home.dump.write_bytes(rdb("tuesday"))  # it may be that server's
+        assert "trial" in "".join(home.start().describe())
 
 
 def test_a_file_that_changes_during_the_start_stays(home):
