@@ -16,6 +16,7 @@ from client.ports import LOCAL_HOST, free_ports
 from deploy.apply.cluster_file import read_cluster_file
 from deploy.apply.host_files import write_hosts
 from deploy.local.access.bus_key import bus_key_file
+from deploy.local.owner.overrides import OVERRIDES_FILE
 from tests.cluster.local import bus_key_of
 from tests.cluster.two_versions import NEW, OLD, DropIn, Members, needs_release, output_of
 from tests.support import timings
@@ -100,22 +101,43 @@ def test_a_second_upgrade_gives_the_members_their_login_again(cluster):
     assert cluster.setting("masteruser") == {MEMBER_USER}
 
 
+@pytest.mark.parametrize("kind", ["requirepass", "aclfile"])
+def test_only_the_changes_that_the_files_have_outlast_the_upgrade(cluster, kind):
+    create(cluster, kind)
+    saves = ("CONFIG REWRITE", *["ACL SAVE"] * (kind == "aclfile"))
+    for command in ("CONFIG SET hz 31", f"ACL SETUSER stored on >s {ALL}", *saves):
+        assert cluster.ask(command) == "OK"
+    for command in ("CONFIG SET timeout 500", f"ACL SETUSER passing on >p {ALL}"):
+        assert cluster.ask(command) == "OK"
+
+    assert "and override" not in cluster.cold_start(NEW)
+    assert (cluster.setting("hz"), cluster.setting("timeout")) == ({"31"}, {"0"})
+    assert (cluster.admits("stored", "s"), cluster.admits("passing", "p")) == ({True}, {False})
+
+
+def stop_as_0_12(cluster):
+    """That version let the changes by commands last, and a start knows its directory by the missing file."""
+    cluster.run(OLD, "down")
+    (cluster.home / OVERRIDES_FILE).unlink()
+
+
 @pytest.mark.parametrize("kind", ["requirepass", "auth", "aclfile"])
-def test_a_revoked_password_stays_revoked(cluster, kind):
+def test_a_password_that_was_revoked_under_0_12_stays_revoked(cluster, kind):
     create(cluster, kind)
     user, revoked = ("app", "of-app") if kind == "aclfile" else ("default", cluster.access["password"])
     assert cluster.ask(f"ACL SETUSER {user} resetpass >changed") == "OK"
     cluster.access = {"username": user, "password": "changed"}
     cluster.check_data(OLD)
+    stop_as_0_12(cluster)
 
-    for _ in range(2):  # the second start reads what the first has recorded
-        cluster.cold_start(NEW)
+    for start in (cluster.up, cluster.cold_start):  # the second reads what the first has recorded
+        start(NEW)
         assert cluster.admits(user, revoked) == {False}
         cluster.check_data(NEW)
 
 
 @pytest.mark.parametrize("kind", ["requirepass", "aclfile"])
-def test_stored_settings_and_users_stay_until_the_file_has_them(cluster, kind):
+def test_the_settings_and_users_of_0_12_stay_until_the_file_has_them(cluster, kind):
     def values():
         return [cluster.setting(name) for name in ("hz", "timeout", "maxclients", "maxmemory-samples")]
 
@@ -124,8 +146,9 @@ def test_stored_settings_and_users_stay_until_the_file_has_them(cluster, kind):
         assert cluster.ask(command) == "OK"
     assert cluster.ask(f"ACL SETUSER stored on >s {ALL}") == "OK"
     cluster.run(OLD, "restart", "--set", "maxmemory-samples=7")
+    stop_as_0_12(cluster)
 
-    assert "maxclients, timeout, user stored, and override" in cluster.cold_start(NEW)
+    assert "maxclients, timeout, user stored, and override" in cluster.up(NEW)
     assert cluster.ask(f"ACL SETUSER passing on >p {ALL}") == "OK"
     cluster.conf.write_text(cluster.conf.read_text() + "maxclients 800\n")
     cluster.cold_start(NEW)

@@ -183,15 +183,26 @@ def test_no_client_leads_a_member_with_its_own_login_into_an_open_cluster(start)
 @pytest.mark.long
 @needs_release
 @pytest.mark.parametrize("login", [(), PASSWORD], ids=["open", "password"])
-def test_new_members_join_a_cluster_of_the_last_release_until_it_is_sealed(start, login, monkeypatch):
+def test_both_releases_hand_the_key_to_each_other(start, login):
     old = start(*login, version=OLD)
+    old.take_slots()
+    new = start(*login, old.join)
+    wait_together(old, new)
+
+    members = [old, new, start(*login, new.join, version=OLD)]
+    wait_together(*members)
+    assert {(each.is_sealed(), each.key()) for each in members} == {(True, old.key())}
+
+
+@pytest.mark.long
+@needs_release
+@pytest.mark.parametrize("login", [(), PASSWORD], ids=["open", "password"])
+def test_new_members_join_a_cluster_without_a_key_until_it_is_sealed(start, login, monkeypatch):
+    old = start(*login, "gossip-key-file=", version=OLD)  # like one from before 0.13
     old.take_slots()
     joining, asking = start(*login, old.join), start(*login)
     asking.meet(old)
     wait_together(old, joining, asking)
-
-    with pytest.raises(redis.ResponseError, match="finish the upgrade"):
-        joining.client.execute_command("ACL", "SETUSER", "app", "on", "~a\u00a0~*")
 
     old.process.stop()
     upgraded, asked = start(*login, port=old.port), start(*login)

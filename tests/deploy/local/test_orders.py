@@ -78,6 +78,6 @@ def test_every_order_reaches_the_launcher(tmp_path, version):
         assert "hz=33" in run("restart", "--set=hz=33").settings
         assert not run("enable-cluster", "--yes").plain
         assert run("down", "--force").launcher is None
-        assert (tmp_path / "wanted.tmp").exists() == (version is OLD)
+        assert not (tmp_path / "wanted.tmp").exists()  # only a launcher of 0.12 gets its orders in a file
     finally:
         kill_leftovers(tmp_path)
