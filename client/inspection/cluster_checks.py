@@ -49,6 +49,8 @@ GAP_WINDOW_S: Final = 120
 GAP_SAMPLED_READS: Final = 1_000
 # Routers vote and route, so they must agree with the nodes in these. Otherwise each kind has its own needs.
 _OF_ALL_MEMBERS: Final = frozenset({"lease-ms", "probe-interval-ms", "cluster-databases", "spread-databases"})
+# Routers may differ in these: `grapevine apply` lets the router of an application's host stop sooner.
+_OF_NODES: Final = frozenset({"shutdown-timeout"})
 
 
 def check_cluster(members: Views) -> list[Finding]:
@@ -205,7 +207,8 @@ def _differences(views: Sequence[NodeView]) -> Iterator[Finding]:
     nodes = [each for each in views if each.role != "router"]
     routers = [each for each in views if each.role == "router"]
     for name in sorted({name for each in values.values() for name in each}):
-        for group in [views] if name in _OF_ALL_MEMBERS else [nodes, routers]:
+        kinds = [nodes] if name in _OF_NODES else [nodes, routers]
+        for group in [views] if name in _OF_ALL_MEMBERS else kinds:
             places: dict[str, list[NodeView]] = {}
             for view in group:
                 value = values[view.address].get(name, "the default") or "empty"

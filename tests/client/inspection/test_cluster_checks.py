@@ -16,6 +16,7 @@ from tests.support.wrong_clock import AHEAD_S, NodeAhead
 
 A, B, C, D = ADDRESSES = [Address(f"10.0.0.{host}", 7000) for host in range(1, 5)]  # C copies A, D copies B
 INFO = {"grapevine_settings_revision": "0", "grapevine_parameters": "maxmemory=100,save=60%201"}
+QUICK_STOP = {"grapevine_parameters": INFO["grapevine_parameters"] + ",shutdown-timeout=1"}
 USAGE = (
     "keys=0,bytes=0,hits=0,misses=0,writes=0,evictions=0,expirations=0,refusals=0,maxmemory=0,"
     "evict=no,counting=0"
@@ -150,6 +151,8 @@ def on_hosts(hosts):
         (telling(A, grapevine_settings_count="1"), ""),
         (telling(C, grapevine_parameters="maxmemory=100,save="), "; empty on 10.0.0.3.*config set save"),
         (with_router(grapevine_parameters="lease-ms=9000"), "run grapevine restart"),
+        (with_router_elsewhere(with_router(**QUICK_STOP)), ""),
+        (telling(C, **QUICK_STOP), "differ in shutdown-timeout"),
         ({**SAFE, C: replace(SAFE[C], cluster=False, info=INFO | {"grapevine_login_problem": "why"})}, ""),
         (telling(C, everywhere(grapevine_parameters="save=1"), grapevine_parameters=""), "differ in save"),
         (with_router_elsewhere(on_hosts("1111")), ""),
