@@ -6,13 +6,17 @@ unit=$1
 conf=$2
 
 app_value() { tr -d '"' <"$(sed -n 's/^router-local-config //p' "$conf")" | sed -n "s/^$1 //p"; }
-connects() { [ "${1:-0}" != 0 ] && (: <"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
+connects() { [ "${1:-0}" != 0 ] && (: <"/dev/tcp/${2:-127.0.0.1}/$1") 2>/dev/null; }
+
+# Only the TLS port follows `bind`. An address that begins with `-` may be another host's.
+tls_address() { app_value bind | tr ' ' '\n' | grep -m 1 '^[^-]' | tr -d '*'; }
 
 # The router opens all of them at once.
 serves() {
     if grep -q '^router-local-config ' "$conf"; then
         port=$(app_value port)
-        connects "${port:-6379}" || connects "$(app_value tls-port)" || [ -S "$(app_value unixsocket)" ]
+        connects "${port:-6379}" || connects "$(app_value tls-port)" "$(tls_address)" ||
+            [ -S "$(app_value unixsocket)" ]
     else
         connects "$(sed -n 's/^router-local-port //p' "$conf")"
     fi
