@@ -141,7 +141,7 @@ class SealedFiles(Files):
             return
         source = self.open(path)
         try:
-            file = FreshFile(self, path)
+            file = FreshFile(self, path, like=path)
             try:
                 while keep_bytes > 0 and (data := self.read(source, min(SYNC_BYTES, keep_bytes))):
                     file.write([data])

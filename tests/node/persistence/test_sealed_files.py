@@ -61,6 +61,15 @@ def test_places_are_those_of_the_content(
         assert where.size(path) == at
 
 
+def test_a_truncated_file_keeps_its_mode(tmp_path: Path) -> None:
+    path = tmp_path / "file"
+    write(files(OLD), path, [b"whole, and torn"])
+    path.chmod(0o640)
+
+    files(OLD).truncate(path, 5)
+    assert (read(files(OLD), path), path.stat().st_mode & 0o777) == (b"whole", 0o640)
+
+
 def test_keys_come_change_and_go(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write(files(), path, [b"plain text"])
