@@ -90,7 +90,7 @@ def test_a_trial_the_move_and_the_way_back(tmp_path, peer, appendonly):
     with home.node() as node:
         assert node.incr("starts") == 2
         for command in blocks_of(section_of(PAGE, "Every day"), "sh")[0].splitlines():
-            home.run(f"{command.partition('#')[0]} --port {home.port}")
+            home.run(command.partition("#")[0].replace("6379", str(home.port)))
         home.run(f"grapevine config set timeout=500 --port {home.port}")
         node.config_set("hz", 20)
         node.config_rewrite()
