@@ -24,6 +24,7 @@ from node.commands.tracking import caching, getredir, tracking, trackinginfo
 from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.dialled_host import DIALLED
+from node.engine.requests.refused_select import forget_refused_select
 from node.engine.requests.replies import encode_text
 from node.engine.requests.reply import NO_REPLY, OK, UNBLOCK_NOTE, UNBLOCKED, CommandError, Reply, Verbatim
 from node.engine.requests.steps import Steps
@@ -143,6 +144,9 @@ def prefix(session: Session, args: list[bytes]) -> Reply:
         raise CommandError(
             "ERR a prefix needs a hash tag, such as {app}:, so that all its keys share a slot"
         ) from None
+
+    if number > 0:  # tools enter a whole database this way, when SELECT has told them that it is one
+        forget_refused_select(session)
     return OK
 
 

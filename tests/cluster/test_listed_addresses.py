@@ -9,6 +9,7 @@ import pytest
 
 from bench.harness.samples import rows
 from client.resp import ErrorReply
+from node.engine.structures.whole_databases import prefix_of
 from router.commands import has_keys
 from router.proxy.command_routing import rule_of
 from router.redirecting_port import PROXIED, TWOFOLD
@@ -194,6 +195,13 @@ def test_after_a_refused_select_nothing_acts_on_another_database(cluster, connec
         assert ask("PING") == b"PONG"
         assert ask(remedy, f"AUTH {PASSWORD}", "DBSIZE") > 0
     assert connect()("DBSIZE") == len(KEYS)
+
+
+def test_a_tool_may_enter_a_whole_database_after_select_has_told_that_it_is_one(cluster, connect):
+    fill(cluster)
+    ask = connect(cluster.primaries()[0].port)
+    assert isinstance(ask("SELECT 5"), ErrorReply)
+    assert ask(f"CLIENT PREFIX {prefix_of(5).decode()}", "DBSIZE") == 0
 
 
 @pytest.mark.extended

@@ -194,12 +194,16 @@ def test_no_command_sends_the_members_password_to_a_clients_own_port(tmp_path: P
             f"CONFIG SET masteruser default masterauth word cluster-announce-port {own}",
         ]
         for port in sorted(ports) if "memcached" not in kind else ():
+            redirects = port == plan.router_port and not plan.carries
+            or_own = "|each process has its own value" * redirects
+            why = f"it decides who gets the members' password{or_own}"
             for reply in raw(port, "AUTH word", *refused)[1:]:
-                assert "it decides who gets the members' password" in reply, (port, reply)
-            assert "the present key" in raw(port, "AUTH word", 'CONFIG SET gossip-key-file ""')[1]
+                assert re.search(why, reply), (port, reply)
+            reply = raw(port, "AUTH word", 'CONFIG SET gossip-key-file ""')[1]
+            assert re.search(f"the present key{or_own}", reply)
 
             planted = [f"ACL SETUSER {MEMBER_USER} >mine", f"AUTH {MEMBER_USER} mine"]
-            assert "it decides who" in raw(port, "AUTH word", *planted, refused[0])[-1]
+            assert re.search(why, raw(port, "AUTH word", *planted, refused[0])[-1])
 
         dialling = [f"CLUSTER MEET 127.0.0.1 {own} {own}", f"MIGRATE 127.0.0.1 {own} key 0 100"]
         heard = b""
