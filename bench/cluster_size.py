@@ -31,8 +31,8 @@ from chaos.launching import ServerFailed, ServerProcess, answers, grapevine
 from chaos.peers import PeerOptions, peer_command
 from client.ports import free_ports
 from client.topology import Address
-from deploy.local.processes import send_signal
 from deploy.local.record import read_record
+from deploy.processes import send_signal
 from gossip.slots import SLOT_COUNT, slot_of
 
 STEPS: Final = ("rest", "status", "restart", "kill", "scale")

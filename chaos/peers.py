@@ -22,7 +22,7 @@ from client.ports import free_ports
 from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_info
 from deploy.local.adoption import Adopted
-from deploy.local.processes import identify
+from deploy.processes import identify
 from gossip.slots import SLOT_COUNT
 
 START_LIMIT_S: Final = 10.0

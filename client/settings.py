@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from itertools import chain
 from typing import Final
 
-from client.call import Refused, call
+from client.call import Refused, call, call_ok
 from client.connection import NoAnswer
+from client.errors import Failed
 from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_fields
@@ -150,3 +152,17 @@ async def _ask(address: Address, *words: str) -> Reply:
         return await call(address, *words, timeout_ms=DECIDE_MS)
     except NoAnswer as error:
         raise Refused(str(error)) from None
+
+
+async def parameters(address: Address, *names: str) -> dict[str, str]:
+    """The present values of these parameters of a member, or of all."""
+    reply = await call_ok(address, "CONFIG", "GET", *(names or ["*"]))
+    assert isinstance(reply, list)
+    return as_dict(reply)
+
+
+async def own_parameters(view: NodeView) -> dict[str, str]:
+    """All of a process's own values; none if it does not tell them."""
+    with suppress(Failed):
+        return await values_at(view)
+    return {}

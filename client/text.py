@@ -1,8 +1,9 @@
-"""Formats untrusted bytes for display: escapes control characters and limits the length."""
+"""Formats counts, lists and untrusted bytes for display. Control characters are escaped."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from client.resp import ErrorReply, Reply
@@ -92,3 +93,8 @@ def _format_reply(reply: Reply, indent: str, room: list[int]) -> str:
         text = plain(reply, max(1, room[0]), lines=not indent)
     room[0] -= len(text) + len(indent)
     return text
+
+
+def some(names: Sequence[str]) -> str:
+    """Joins the first three names and counts the rest, so that a message stays short."""
+    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")

@@ -12,10 +12,10 @@ from console.scaling import wanted_shape
 from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
 from deploy.local.reshaping import foresee
-from deploy.local.shared_settings import canonical
-from deploy.machines.roles import planned_nodes
 from deploy.operations.namespaces import check_quotas, read_definitions
 from deploy.operations.rebalancing import room_warning
+from deploy.operations.roles import planned_nodes
+from deploy.spec.settings import canonical
 from node.config.namespace_definitions import parse_definition
 from node.config.parameter_kinds import BadValue
 

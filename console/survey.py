@@ -26,7 +26,7 @@ from client.topology import Address
 from console.authentication import HttpRefusal
 from console.data_connection import DataConnection, as_bytes, as_list, open_database
 from console.text import cell, literal_pattern, text_of
-from deploy.operations.monitor import parse_lines
+from deploy.activity.monitor import parse_lines
 
 SAMPLED_COMMANDS_MAX: Final = 1_000
 SAMPLE_MS: Final = 1_000

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from deploy.local.processes import overwrite_own_arguments
+from deploy.processes import overwrite_own_arguments
 from node.config.redis_conf import BY_ANY_NAME
 
 # The group `secret` of each pattern is hidden.

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from deploy.local.encryption_key import encryption_key
-from deploy.local.plan import MEMCACHED
+from deploy.spec.plan import MEMCACHED
 from gossip.sealing import KEYS_MAX
 from manage.following import UNKNOWN
 from manage.group_reconciler import source_type

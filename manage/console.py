@@ -25,8 +25,8 @@ from console.jobs import Jobs
 from console.pages import static_pages
 from console.scaling import wanted_shape
 from console.sessions import LoginSession
-from deploy.local.plan import MEMCACHED
 from deploy.local.report import Reporter
+from deploy.spec.plan import MEMCACHED
 from manage.catalogue import CATALOGUE
 from manage.groups import members_of, plan_of
 from manage.managed_cluster import InProcessApi, ManagedCluster, console_user

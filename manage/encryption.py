@@ -20,11 +20,11 @@ import trio
 from client.call import Refused
 from client.settings import set_at_process
 from client.tls import speak_tls_in_task
-from deploy.local.access.bus_key import bus_key_file
 from deploy.local.access.certificates import make_certificates
 from deploy.local.access.tls_files import ca_file, tls_directory
-from deploy.local.plan import ClusterPlan
-from deploy.local.processes import identify, send_signal
+from deploy.local.bus_key import bus_key_file
+from deploy.processes import identify, send_signal
+from deploy.spec.plan import ClusterPlan
 from manage.observed_group import ObservedGroup
 from manage.platform import Observe
 from node.config.config_file import replace_file

@@ -20,9 +20,9 @@ from deploy.following.side import Layout, Side, survey
 from deploy.following.switch import switch
 from deploy.following.switch_core import SwitchOptions, Undecided
 from deploy.local.access.tls_files import ca_file
-from deploy.local.plan import ClusterPlan
 from deploy.local.reshaping import nodes_of
 from deploy.operations.rebalancing import see
+from deploy.spec.plan import ClusterPlan
 from manage.following import ACCEPT_TAG
 from manage.groups import login_of
 from manage.observed_group import ObservedGroup

@@ -19,7 +19,7 @@ from types import UnionType
 from typing import Any, Final
 
 from client.topology import Address
-from deploy.local.plan import ClusterPlan
+from deploy.spec.plan import ClusterPlan
 from manage.following import is_following_settled, next_follow_step, on_follow_done, on_link_observed
 from manage.groups import (
     CacheNode,

@@ -13,8 +13,8 @@ from typing import Final
 from client.login import Login
 from client.ports import BUS_OFFSET
 from client.topology import Address, EndpointPorts
-from deploy.local.plan import MEMCACHED, ClusterPlan
-from deploy.operations.stopping import saves_data
+from deploy.local.stopping import saves_data
+from deploy.spec.plan import MEMCACHED, ClusterPlan
 from gossip.shape import COPIES_MAX
 from manage.aws_parameters import OVERHEAD, for_nodes
 from manage.catalogue import CATALOGUE, GIB

@@ -22,13 +22,13 @@ from client.topology import Address
 from deploy.local.access.password import own_config
 from deploy.local.adoption import Adopted, find_running, holder
 from deploy.local.encryption_key import make_encryption_key
-from deploy.local.plan import MEMCACHED, ClusterPlan
-from deploy.local.processes import identify, send_signal
 from deploy.local.record import RecordError, read_record
 from deploy.local.report import TARGET_MARK
-from deploy.local.shared_settings import by_key
 from deploy.local.spawn import grapevine_argv
 from deploy.operations.shutdown import down
+from deploy.processes import identify, send_signal
+from deploy.spec.plan import MEMCACHED, ClusterPlan
+from deploy.spec.settings import by_key
 from manage.certificate_authority import share_ca
 from manage.encryption import offer, offered, offered_settings, require, set_in_all
 from manage.groups import configuration

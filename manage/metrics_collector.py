@@ -14,8 +14,8 @@ from client.connection import NoAnswer
 from client.inspection.node_view import POLL_TIMEOUT_MS
 from client.tls import speak_tls_in_task
 from client.topology import Address, BadView, parse_info
-from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.record import RecordError, read_record
+from deploy.spec.plan import MEMCACHED, ClusterPlan
 from manage.alarms import SPARE_PERIODS, by_period, judge
 from manage.catalogue import GIB
 from manage.cloudwatch_metrics import NAMESPACE, node_metrics

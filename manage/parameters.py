@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from deploy.local.plan import MEMCACHED
+from deploy.spec.plan import MEMCACHED
 from manage.aws_parameters import MEMCACHED_PARAMETERS, OUTPUT_LIMIT_PARAMETERS
 from manage.catalogue import CATALOGUE
 from manage.state import ParameterGroup

@@ -12,7 +12,7 @@ from typing import Protocol
 import trio
 
 from client.topology import Address
-from deploy.local.plan import ClusterPlan
+from deploy.spec.plan import ClusterPlan
 from manage.observed_group import ObservedGroup
 from manage.settings import Machine
 from manage.state import AppliedConfig, Restart

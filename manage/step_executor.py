@@ -27,7 +27,7 @@ from client.topology import Address
 from deploy.backups.backup import save
 from deploy.backups.backup_files import files_with
 from deploy.local.access.tls_files import ca_file
-from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.spec.plan import MEMCACHED, ClusterPlan
 from manage.encryption import offered
 from manage.follow_executor import perform_follow_step
 from manage.group_secrets import make_secret, remove_secret

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from enum import Enum
 
 from client.topology import Address
-from deploy.local.plan import ClusterPlan
 from deploy.local.report import LEFT_OUT_MARK
+from deploy.spec.plan import ClusterPlan
 from manage.state import AppliedConfig, EncryptionMode, Restart
 
 

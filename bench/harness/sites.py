@@ -12,7 +12,7 @@ from bench.harness.servers import NO_SNAPSHOTS, Kind, grapevine_kind, in_cluster
 from chaos.launching import READY_S, ServerFailed, launched
 from client.resp import encode_command
 from client.topology import parse_fields
-from deploy.local.access.bus_key import bus_key_file
+from deploy.local.bus_key import bus_key_file
 from deploy.local.spawn import grapevine_argv
 from gossip.slots import SLOT_COUNT, slot_of
 

@@ -55,7 +55,7 @@ from client.resp import ErrorReply
 from client.topology import parse_info
 from deploy.local.access.tls_files import ca_file
 from deploy.local.adoption import Adopted
-from deploy.local.processes import ProcessKey, command_line, is_alive, send_signal
+from deploy.processes import ProcessKey, command_line, is_alive, send_signal
 from gossip.recovery_plan import find_survivors
 from gossip.slots import slot_of
 

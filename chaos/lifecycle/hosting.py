@@ -17,7 +17,7 @@ from chaos.lifecycle.region import Region
 from client.login import Login
 from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import ca_file
-from deploy.local.plan import proxy_port_in
+from deploy.spec.plan import proxy_port_in
 lazy from chaos.lifecycle.application.run import Application
 
 QUEUE_DATABASE: Final = DATABASES  # the first whole one

@@ -21,8 +21,8 @@ from typing import Any, Final
 
 from client.connection import Connection, ConnectionLost
 from client.resp import ErrorReply, Reply
-from deploy import cli
-from deploy.local import processes, record
+from deploy import cli, processes
+from deploy.local import record
 from node.lifecycle.launcher_link import LauncherLink
 from node.snapshots.disk import FreshFile
 

@@ -12,7 +12,7 @@ import trio
 from chaos.launching import ServerProcess
 from chaos.lifecycle.region import APP, Region
 from client.topology import Address
-from deploy.local.processes import ProcessKey, command_line
+from deploy.processes import ProcessKey, command_line
 
 PORTS_BELOW: Final = 10  # the distance from the first router's port
 

@@ -17,8 +17,8 @@ from client.call import connect
 from client.connection import NoAnswer, WriteOutcome
 from client.errors import Failed
 from client.topology import Address, parse_info
-from deploy.local.processes import is_alive
 from deploy.local.record import ClusterRecord
+from deploy.processes import is_alive
 
 PINGS: Final = 5
 MB: Final = 1 << 20

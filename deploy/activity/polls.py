@@ -16,7 +16,7 @@ from client.resp import ErrorReply
 from client.topology import Address, parse_fields
 from client.user_figures import UserFigures
 from deploy.activity.connections import Listed, Relays, parse_connections
-from deploy.operations.monitor import parse_lines, read_monitor
+from deploy.activity.monitor import parse_lines, read_monitor
 
 # In this order, a connection that closes meanwhile is in at least one list.
 QUESTIONS: Final = (

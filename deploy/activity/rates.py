@@ -11,14 +11,13 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final, NamedTuple
 
 from client.resp import as_bytes
-from client.text import escape, plain
+from client.text import escape, plain, some
 from client.topology import Address
 from client.user_figures import UserFigures
 from deploy.activity.connections import Client, Listed
 from deploy.activity.polls import CALLS_PER_POLL, MEMCACHED, KeySample, MemberCounts, Poll
 from node.commands import find_command
 from node.network.overflow import MEMBER_COMMANDS
-from node.slots.shape_planner import some
 
 # Members and tools send these all the time. They show only above this rate at one member.
 HOUSEKEEPING: Final = frozenset(

@@ -14,10 +14,10 @@ import trio
 from client.call import call_ok
 from client.errors import Failed
 from client.inspection.node_view import NodeView
+from client.text import some
 from client.units import percent, size
 from deploy.advice.growth import Growth, growths, is_full, limit_bytes_of
 from node.config.compression_parameters import maxmemory_for
-from node.slots.shape_planner import some
 
 if TYPE_CHECKING:
     from deploy.advice.hit_ratio import Measured

@@ -20,13 +20,14 @@ from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views
 from client.login import Login, acting_as
 from client.resp import ErrorReply
-from client.settings import configured_at, values_at
+from client.settings import configured_at, settings_at, values_at
+from client.text import some
 from client.tls import present_tls
 from client.topology import Address, split_address
 from client.units import percent, size
 from deploy.advice.room import NodeSize
+from deploy.spec.settings import canonical
 from node.config.security_parameters import read_network
-from node.slots.shape_planner import some
 
 LARGE_SHARE: Final = 0.2  # of one shard's keys
 FULL: Final = 0.95  # of maxmemory; a node that evicts stands at about that
@@ -217,3 +218,15 @@ async def _own_host(address: Address, member_hosts: Collection[str]) -> str:
             host, _ = split_address(line.decode().partition(" addr=")[2].partition(" ")[0])
             return "" if ip_address(host).is_loopback or host in member_hosts else host
     return ""
+
+
+async def overridden(address: Address, changes: Sequence[str]) -> list[str]:
+    """A sentence for each of these `name=value` that this member's cluster overrides. Raises Failed."""
+    if not (given := canonical(changes)):
+        return []
+    return [
+        f"the cluster's setting of {name} overrides the new value, until you run grapevine config"
+        f" reset {name}"
+        for name, value in sorted((await settings_at(address)).items())
+        if given.get(name, value) != value
+    ]

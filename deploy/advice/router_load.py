@@ -14,14 +14,14 @@ import trio
 
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views, observe_all
+from client.text import some
 from client.topology import Address, is_loopback
 from client.units import percent
-from deploy.local.own_ports import router_count
-from deploy.local.plan import ROUTERS_MAX
+from deploy.installed import CONTAINERS_MACHINE, INSTALLED
 from deploy.local.ports import cluster_directory
 from deploy.local.record import ClusterRecord, RecordError, read_record
-from deploy.machines.member_config import CONTAINERS_MACHINE, INSTALLED
-from node.slots.shape_planner import some
+from deploy.spec.own_ports import router_count
+from deploy.spec.plan import ROUTERS_MAX
 
 BUSY: Final = 0.8  # of one core
 GLANCE_S: Final = 0.1  # shows that the routers have room, without delaying the command

@@ -12,7 +12,7 @@ from client.topology import Address
 from deploy.apply.host_files import host_folders
 from deploy.following.side import Side
 from deploy.local.access.tls_files import ca_file
-from deploy.local.plan import PlanError
+from deploy.spec.plan import PlanError
 from node.config.config import Config
 
 

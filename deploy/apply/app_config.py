@@ -7,9 +7,10 @@ from collections.abc import Container
 from pathlib import Path
 from typing import Final
 
+from deploy.installed import INSTALLED
 from deploy.local.access.tls_lines import check_lines
-from deploy.local.plan import PlanError
-from deploy.machines.member_config import APP_CONFIG, INSTALLED
+from deploy.machines.member_config import APP_CONFIG
+from deploy.spec.plan import PlanError
 from node.config.config import Config
 from node.config.local_config import read_local_config
 

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from deploy.apply.app_config import app_files
-from deploy.local.plan import PORT_MAX, PlanError
 from deploy.machines.directory import OWN_NAMES, default_settings
 from deploy.machines.layout import Layout, Member, parse_hosts, parse_tls_names
 from deploy.machines.member_config import APP_CONFIG, check_shared, taken_ports
+from deploy.spec.plan import PORT_MAX, PlanError
 from deploy.urls import Url, parse_url
 from gossip.shape import Shape, ShapeError
 from node.config.config import Config, ConfigError

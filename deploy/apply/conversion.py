@@ -14,13 +14,14 @@ from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView
 from deploy.apply.access import access_in, member_of
 from deploy.apply.cluster_file import WHEELS, directory_of
-from deploy.local.plan import PlanError
+from deploy.installed import INSTALLED
 from deploy.local.reshaping import shape_of
-from deploy.local.shared_settings import by_key, is_drop_in
 from deploy.machines.directory import default_settings
 from deploy.machines.layout import Layout
-from deploy.machines.member_config import APP_CONFIG, INSTALLED
+from deploy.machines.member_config import APP_CONFIG
 from deploy.machines.setup_directory import LAYOUT_FILE, SHARED_FILE, read_layout
+from deploy.spec.plan import PlanError
+from deploy.spec.settings import by_key, is_drop_in
 from gossip.shape import Shape
 from node.config.config import Config
 from node.config.config_file import replace_file

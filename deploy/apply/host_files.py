@@ -21,7 +21,6 @@ from typing import Final
 from client.topology import Address
 from deploy.apply.cluster_file import WHEELS, ClusterFile
 from deploy.local.access.password import password_file, read_password
-from deploy.local.plan import PlanError
 from deploy.machines.certificates import certify_machine
 from deploy.machines.directory import (
     ENVIRONMENT_FILE,
@@ -34,6 +33,7 @@ from deploy.machines.directory import (
 )
 from deploy.machines.layout import Member
 from deploy.machines.member_config import APP_CONFIG
+from deploy.spec.plan import PlanError
 from node.config.config_file import read_password_file, replace_file
 
 DEPLOY: Final = Path(__file__).parents[1]

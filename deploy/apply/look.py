@@ -15,16 +15,16 @@ from client.inspection.finding import Finding
 from client.inspection.health import majority_trouble
 from client.inspection.node_view import NodeView, Views, observe_all
 from client.topology import Address
-from deploy.advice.parameter_checks import check_parameters
+from deploy.advice.parameter_checks import check_parameters, overridden
 from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.facts import Cluster, Fleet, Host, Process, Source, Unit
 from deploy.apply.host_files import HostFolder, is_node, port_of
 from deploy.apply.ssh import Ssh, Unreachable, lines_after
 from deploy.following.side import Layout, Side, survey
 from deploy.following.switch_checks import is_fenced, is_held
+from deploy.local.stopping import finds_data_again, is_last_copy
 from deploy.machines.survey import LOST, ROUTERS_DOWN, listed_members
-from deploy.operations.rolling import is_loading, overridden
-from deploy.operations.stopping import finds_data_again, is_last_copy
+from deploy.operations.rolling import is_loading
 from gossip.releases import release_conflict
 from gossip.shape import Shape
 from node.config.cluster_parameters import why_not_shared

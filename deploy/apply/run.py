@@ -33,9 +33,9 @@ from deploy.following.side import Side
 from deploy.local.access.password import password_file, read_password
 from deploy.local.access.tls_files import ca_file
 from deploy.local.interrupts import until_interrupted
-from deploy.local.plan import PlanError
 from deploy.machines.member_config import MANAGED, hints_for_clients
 from deploy.operations.rolling import describe_changes
+from deploy.spec.plan import PlanError
 from node.config.config import Config
 
 if TYPE_CHECKING:

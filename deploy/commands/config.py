@@ -13,6 +13,7 @@ import trio
 from client.errors import Failed
 from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView, Views, is_stand_alone
+from client.text import some
 from client.topology import Address
 from deploy.access_options import add_access
 from deploy.commands.target import any_member
@@ -23,7 +24,6 @@ from node.config.config import describe_unknown
 from node.config.parameter_kinds import BadSize, BadValue
 from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 from node.config.size_advice import legal_size
-from node.slots.shape_planner import some
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen

@@ -25,10 +25,10 @@ from deploy.following.side import Side
 from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import ca_file, read_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server
-from deploy.local.access.users import config_of_members
 from deploy.local.interrupts import until_interrupted
 from deploy.local.record import existing_record
 from deploy.operations.following import ACTIONS, FollowAction, FollowOptions
+from deploy.spec.users import config_of_members
 from deploy.urls import Url
 
 if TYPE_CHECKING:

@@ -16,7 +16,6 @@ from deploy.access_options import add_access
 from deploy.commands.common_options import BadOptions, add_directory
 from deploy.commands.target import directory_or_address
 from deploy.local.interrupts import until_interrupted
-from deploy.local.plan import ClusterKind
 from deploy.local.record import existing_record
 from deploy.operations.autoscaling import Bounds
 from deploy.operations.scale_auto import MEGABYTE, AutoscaleOptions, autoscale
@@ -24,6 +23,7 @@ from deploy.operations.scale_local import scale, scaling_alone
 from deploy.operations.scale_memcached import scale_nodes
 from deploy.operations.scale_remote import want
 from deploy.operations.scale_routers import scale_routers, settle_routers
+from deploy.spec.plan import ClusterKind
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen

@@ -21,8 +21,8 @@ from deploy.access_options import PASSWORD_WARNING, enter, enter_directory
 from deploy.commands.common_options import CLUSTER_FILE, DIRECTORY, BadOptions
 from deploy.commands.table import COMMANDS
 from deploy.commands.target_rule import Target, choose_target
+from deploy.drop_in.plain_port import past_plain_port
 from deploy.local.access.own_login import keep_login
-from deploy.local.access.plain_port import past_plain_port
 from deploy.local.member_to_ask import member_to_ask
 from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, existing_record

@@ -192,9 +192,9 @@ def _zones(text: str) -> tuple[str, ...]:
 def run(options: argparse.Namespace, screen: PlainScreen) -> int:
     # The launcher takes much longer to import than all that --help needs.
     from client.topology import EndpointPorts
-    from deploy.local.shared_settings import by_key, key_of
-    from deploy.local.wanted_cluster import UpOptions
-    from deploy.operations.starting import up
+    from deploy.launch.run import up
+    from deploy.spec.settings import by_key, key_of
+    from deploy.spec.shape import UpOptions
 
     if options.dump_option:
         raise BadOptions(f"{options.dump_option} is gone: {NO_DUMP}", 2)
@@ -249,8 +249,8 @@ def _default_directory(options: argparse.Namespace) -> Path:
 
 def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
     """Reads --config, and says where the cluster will differ from a Redis with that file."""
-    from deploy.local.drop_in import PRESET
-    from deploy.local.shared_settings import settings_of
+    from deploy.drop_in.preset import PRESET
+    from deploy.spec.settings import settings_of
     from node.config.config import Config, ConfigError
     from node.config.redis_defaults import differing_defaults
 

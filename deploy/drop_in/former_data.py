@@ -19,8 +19,8 @@ from deploy.local.node_directory import data_paths, new_former_directory
 from node.snapshots.disk import Files
 
 if TYPE_CHECKING:
-    from deploy.local.plan import ClusterPlan
     from deploy.local.record import ClusterRecord
+    from deploy.spec.plan import ClusterPlan
 
 
 def move_aside(plan: ClusterPlan, imports: Imports) -> dict[Path, Path]:

@@ -19,7 +19,7 @@ from client.login import Login, acting_as
 from client.ports import LOCAL_HOST, can_bind
 from client.tls import using_tls
 from client.topology import Address
-from deploy.local.processes import PROC, command_line
+from deploy.processes import PROC, command_line
 from gossip.state import LOCK_FILE
 from node.persistence.file_locks import lock_name
 

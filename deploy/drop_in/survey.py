@@ -24,18 +24,18 @@ from deploy.local.first_start import first_backup, is_forming_anew
 from deploy.local.life import Stage
 from deploy.local.member_states import has_lost_members, read_state
 from deploy.local.node_directory import has_data
-from deploy.local.plan import ClusterKind, PlanError
 from deploy.local.record import read_record
-from deploy.local.shared_settings import key_of
+from deploy.spec.plan import ClusterKind, PlanError
+from deploy.spec.settings import key_of
 from node.backups.saved_layout import NAMES_FIELD, OWN_NAMES
 from node.config.config import Config
 from node.persistence.redis_files import MANIFEST_SUFFIX, RedisFiles, digest_of, has_own_folder, is_manifest
 from router.conf_record import read_conf_record
 
 if TYPE_CHECKING:
-    from deploy.local.plan import ClusterPlan
     from deploy.local.record import ClusterRecord
-    from deploy.local.wanted_cluster import UpOptions
+    from deploy.spec.plan import ClusterPlan
+    from deploy.spec.shape import UpOptions
 
 _NAMING: Final = ("dbfilename", "appendonly", "appenddirname", "appendfilename")
 

@@ -39,10 +39,10 @@ from node.persistence.redis_files import RedisFiles, digest_of, is_manifest, rei
 if TYPE_CHECKING:
     from deploy.local.launched import Launched
     from deploy.local.life import Stage
-    from deploy.local.plan import ClusterPlan
     from deploy.local.record import ClusterRecord
     from deploy.local.report import Reporter
-    from deploy.local.wanted_cluster import UpOptions
+    from deploy.spec.plan import ClusterPlan
+    from deploy.spec.shape import UpOptions
     from node.config.config import Config
 
 RESTORED_MAX: Final = 20  # names in the record

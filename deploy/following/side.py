@@ -20,7 +20,7 @@ from client.login import Login, acting_as
 from client.resp import Reply, encode_command
 from client.tls import using_tls
 from client.topology import Address
-from deploy.operations.monitor import read_monitor
+from deploy.activity.monitor import read_monitor
 from gossip.slots import SLOT_COUNT
 from node.engine.structures.whole_databases import prefix_of
 

@@ -17,8 +17,8 @@ import trio
 from client.errors import Failed
 from client.inspection.node_view import NodeView
 from client.topology import Address, parse_info
+from deploy.activity.monitor import parse_lines
 from deploy.following.side import Layout, Side, for_each, pairs, used_databases
-from deploy.operations.monitor import parse_lines
 from gossip.slots import slot_of
 from node.commands import commands_by_name, find_command
 from node.engine.requests.reply import CommandError

@@ -11,12 +11,12 @@ import trio
 
 from client.inspection.node_view import NodeView, observe_all
 from client.inspection.slot_weights import slot_sizes
+from client.text import some
 from client.topology import Address
 from deploy.advice.room import NodeSize, resize_shortages
 from deploy.kubernetes.events import Record
 from deploy.kubernetes.pod_rules import Stated
 from deploy.kubernetes.stateful_set import ALLOW_EVICTION, StatefulSet
-from node.slots.shape_planner import some
 
 log = logging.getLogger("grapevine.pod")
 

@@ -30,7 +30,7 @@ from deploy.kubernetes.events import Record
 from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.snapshot_room import snapshot_bytes_max
 from deploy.kubernetes.stateful_set import StatefulSet
-from deploy.operations.stopping import saves_at_stop, saves_data
+from deploy.local.stopping import saves_at_stop, saves_data
 from node.cluster.member_node import ClusterNode
 from node.lifecycle.graceful_shutdown import hand_over
 from node.persistence.outdated_snapshot import aside_path, obey_mark

@@ -10,9 +10,9 @@ from typing import Final
 
 import trio
 
-from deploy.local.plan import ClusterPlan, ProcessPlan
-from deploy.local.processes import PROC, ProcessKey, identify, is_alive, pidfd_of, send_signal
 from deploy.local.record import ClusterRecord
+from deploy.processes import PROC, ProcessKey, identify, is_alive, pidfd_of, send_signal
+from deploy.spec.plan import ClusterPlan, ProcessPlan
 from gossip.state import LOCK_FILE
 
 POLL_INTERVAL_S: Final = 0.05  # without pidfds, the kernel reports an exit only to the parent

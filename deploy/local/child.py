@@ -18,13 +18,13 @@ from deploy.local.formation import planned_role
 from deploy.local.kept_ports import KeptPorts
 from deploy.local.launched import Launched
 from deploy.local.life import Stage
-from deploy.local.plan import ClusterPlan, ProcessPlan
 from deploy.local.process_command import process_argv, process_words
-from deploy.local.processes import identify
 from deploy.local.record import Started
 from deploy.local.router_hints import repeat_hints
 from deploy.local.spawn import describe_exit, last_line
 from deploy.local.supervision import Backoff
+from deploy.processes import identify
+from deploy.spec.plan import ClusterPlan, ProcessPlan
 
 GREET_MS: Final = 50
 EXIT_S: Final = 2  # for a process that has nothing left to save

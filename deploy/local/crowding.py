@@ -16,8 +16,8 @@ from typing import Final
 
 import trio
 
-from deploy.local.plan import ClusterKind, ClusterPlan
-from deploy.local.processes import is_runnable
+from deploy.processes import is_runnable
+from deploy.spec.plan import ClusterKind, ClusterPlan
 from gossip.config import GossipConfig
 from node.config.config import ConfigError
 

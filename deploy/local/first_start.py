@@ -13,8 +13,8 @@ from deploy.local.adoption import find_running
 from deploy.local.life import Stage
 from deploy.local.member_states import state_shows
 from deploy.local.node_directory import has_data
-from deploy.local.plan import ClusterPlan
 from deploy.local.record import ClusterRecord
+from deploy.spec.plan import ClusterPlan
 from gossip.state import STATE_FILE
 from node.config.config_file import replace_file
 

@@ -32,8 +32,8 @@ import trio
 from deploy.local.adoption import Adopted
 from deploy.local.heap_gaps import fill_gaps
 from deploy.local.loaded_files import LoadedFiles
-from deploy.local.processes import ProcessKey, identify, show_own_arguments
 from deploy.local.spawn import grapevine_argv
+from deploy.processes import ProcessKey, identify, show_own_arguments
 from gossip.sealing import load_cipher
 from node.engine.data.accounts import trim_malloc
 from node.lifecycle.preload import AT_START_OR_NEVER, preload

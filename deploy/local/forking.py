@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from deploy.local.loaded_files import mapped_code
-from deploy.local.processes import ProcessKey, children_of, command_line, is_forked
+from deploy.processes import ProcessKey, children_of, command_line, is_forked
 
 _PACKAGES: Final = ("client", "deploy", "gossip", "node", "router")
 

@@ -23,9 +23,9 @@ from typing import Final
 
 from client.inspection.member_health import is_left_out
 from client.inspection.node_view import NodeView
-from deploy.local.plan import ClusterKind, ClusterPlan, ProcessPlan
+from client.text import some
+from deploy.spec.plan import ClusterKind, ClusterPlan, ProcessPlan
 from gossip.slots import SLOT_COUNT
-from node.slots.shape_planner import some
 
 # A command is not resent before its effect can be visible. A vote takes tens of milliseconds.
 RESEND_MS: Final = 1_000

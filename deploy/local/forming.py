@@ -18,8 +18,8 @@ from deploy.local.crowding import crowded_settings, usable_cores
 from deploy.local.formation import Command, Formation
 from deploy.local.launched import Launched
 from deploy.local.life import Stage
-from deploy.local.plan import ClusterPlan
-from deploy.local.processes import bytes_read
+from deploy.processes import bytes_read
+from deploy.spec.plan import ClusterPlan
 from gossip.pacing import pause_ms
 from gossip.slots import SLOT_COUNT
 

@@ -11,7 +11,7 @@ from deploy.local.access.password import password_file
 from deploy.local.access.tls_files import read_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server
 from deploy.local.memcached import memcached_hints, pymemcache
-from deploy.local.plan import ClusterKind, ClusterPlan, at_host, endpoint_hints, sentinel_hint
+from deploy.spec.plan import ClusterKind, ClusterPlan, at_host, endpoint_hints, sentinel_hint
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,13 +13,12 @@ import trio
 from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.save_request import save_now
-from client.settings import settings_at
+from client.settings import parameters, settings_at
+from client.text import some
 from deploy.local.own_members import own_views
-from deploy.local.plan import ClusterKind, ClusterPlan, ProcessPlan
-from deploy.operations.rolling import parameters
-from deploy.operations.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_stop
+from deploy.local.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_stop
+from deploy.spec.plan import ClusterKind, ClusterPlan, ProcessPlan
 from node.config.config import ConfigError
-from node.slots.shape_planner import some
 
 ASK_MS: Final = 2_000  # timeout for reading the roles, and again for the parameters
 

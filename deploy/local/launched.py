@@ -14,8 +14,8 @@ from deploy.local.record import ClusterRecord, cannot_write, write_record
 
 if TYPE_CHECKING:
     from deploy.local.child import Child
-    from deploy.local.plan import ClusterPlan, Kind
     from deploy.local.report import Reporter
+    from deploy.spec.plan import ClusterPlan, Kind
 
 RECORD_RETRY_S: Final = 1
 RECORD_PAUSE_S: Final = 0.05  # one write for all processes that start together

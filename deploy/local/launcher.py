@@ -30,14 +30,14 @@ from deploy.local.life import LifeEvent, Stage, next_stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.orderly_stop import OrderlyStop
 from deploy.local.owner_requests import OwnerRequests
-from deploy.local.plan import ClusterKind
-from deploy.local.processes import is_alive
 from deploy.local.ready_report import report_missing_copies
 from deploy.local.refused_stop import describe_refusal
 from deploy.local.resizing import Resizing
 from deploy.local.seed import choose_seed
 from deploy.local.startup import Confirm, Startup
 from deploy.local.upkeep import keep_logs_short, watch_disk
+from deploy.processes import is_alive
+from deploy.spec.plan import ClusterKind
 
 _IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)  # by default, each would end the launcher
 

@@ -7,7 +7,7 @@ from client.errors import Failed
 from client.ports import BUS_OFFSET
 from client.topology import is_loopback
 from deploy.local.encryption_key import key_file_in_use
-from deploy.local.plan import ClusterPlan, ProcessPlan
+from deploy.spec.plan import ClusterPlan, ProcessPlan
 from gossip.messages import Meta
 from gossip.saved_state import SavedState
 from gossip.settings_register import SETTINGS_REGISTER, Settings

@@ -27,8 +27,8 @@ from deploy.local.child import EXIT_S, Child
 from deploy.local.last_save import LastSave
 from deploy.local.life import Stage
 from deploy.local.refused_stop import NOT_SAVED, find_unable_primary
+from deploy.local.stopping import SaveProgress, Unsaved, stop_again
 from deploy.local.supervision import TERMINATE_MS
-from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
 from node.lifecycle.stop_mark import mark_stopping
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from deploy.local.companion import Companion
     from deploy.local.launched import Launched
     from deploy.local.owner_requests import Shutdown
-    from deploy.local.plan import ProcessPlan
+    from deploy.spec.plan import ProcessPlan
 
 SAVE_RETRY_S: Final = 2  # between two attempts to stop a primary that cannot save
 

@@ -26,8 +26,8 @@ import trio
 
 from client.errors import Failed
 from client.login import Login
-from deploy.local.processes import ProcessKey, command_line, send_signal
 from deploy.local.record import ClusterRecord, existing_record
+from deploy.processes import ProcessKey, command_line, send_signal
 from gossip.state import replace_file
 from node.lifecycle.launcher_link import LauncherLink
 

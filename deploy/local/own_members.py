@@ -8,8 +8,8 @@ from client.inspection.discovery import OF_ANOTHER_CLUSTER
 from client.inspection.node_view import NodeView, observe_all
 from client.topology import Address
 from deploy.local.adoption import holder
-from deploy.local.plan import ClusterPlan
 from deploy.local.ports import cluster_directory
+from deploy.spec.plan import ClusterPlan
 
 
 async def refuse_neighbours(plan: ClusterPlan) -> None:

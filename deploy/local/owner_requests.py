@@ -33,18 +33,18 @@ import trio
 
 from client.errors import Failed
 from client.login import Login, acting_as, log_in_as, present_login
-from deploy.local.access.member_login import has_own_login
-from deploy.local.access.user_edits import record_password
+from deploy.drop_in.overrides import mark_temporary
+from deploy.drop_in.rewrite import rewrite_conf, write_settings
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent, Stage
 from deploy.local.orders import UNKNOWN_ORDER, WantedNodes
-from deploy.local.owner.overrides import mark_temporary
-from deploy.local.owner.rewrite import rewrite_conf, write_settings
 from deploy.local.refused_stop import NOT_SAVED, describe_refusal, find_unable_primary
 from deploy.local.resizing import Resizing
-from deploy.local.shared_settings import by_key, key_of
-from deploy.operations.stopping import busy_error, refuses_login
+from deploy.local.stopping import busy_error, refuses_login
+from deploy.local.user_edits import record_password
+from deploy.spec.member_login import has_own_login
+from deploy.spec.settings import by_key, key_of
 from node.acl.users import DEFAULT
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
 from router.conf_record import read_conf_record

@@ -11,9 +11,10 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.login import PASSWORD_VARIABLE, Login, acting_as
 from client.ports import BUS_OFFSET, LOCAL_HOST, can_bind, is_free
+from client.text import some
 from client.topology import Address, EndpointPorts
-from deploy.local.access.users import config_of_members
-from deploy.local.plan import (
+from deploy.processes import PROC, command_line
+from deploy.spec.plan import (
     ENDPOINT_PARAMETERS,
     PORT_MAX,
     PROXY_PORT,
@@ -21,9 +22,8 @@ from deploy.local.plan import (
     ProcessPlan,
     is_beside_bus,
 )
-from deploy.local.processes import PROC, command_line
+from deploy.spec.users import config_of_members
 from node.config.service_parameters import LOCAL_PORT
-from node.slots.shape_planner import some
 
 ROUTER_PORT: Final = 6379
 ROUTER_PORTS_TRIED: Final = 100

@@ -2,8 +2,6 @@
 
 from contextlib import suppress
 
-from deploy.local.access.bind import member_bind_of, with_loopback
-from deploy.local.access.bus_key import bus_key_file, uses_bus_key_file
 from deploy.local.access.password import (
     own_config,
     password_settings,
@@ -12,14 +10,16 @@ from deploy.local.access.password import (
 )
 from deploy.local.access.secret_settings import move_secrets_to_file
 from deploy.local.access.tls_files import process_settings
+from deploy.local.bind import member_bind_of, with_loopback
+from deploy.local.bus_key import bus_key_file, uses_bus_key_file
 from deploy.local.crowding import crowded_settings, usable_cores
 from deploy.local.encryption_key import encryption_key
-from deploy.local.plan import (
+from deploy.local.spawn import grapevine_argv
+from deploy.spec.plan import (
     ClusterPlan,
     ProcessPlan,
     node_arguments,
 )
-from deploy.local.spawn import grapevine_argv
 from node.config.config import ConfigError
 from node.config.redis_defaults import MEMCACHED_DEFAULTS
 

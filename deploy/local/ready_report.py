@@ -12,12 +12,12 @@ from client.inspection.stray_data import remote_nodes
 from client.ports import LOCAL_HOST
 from client.settings import settings_at
 from client.topology import Address, parse_address
-from deploy.local.access.bind import member_bind_of
 from deploy.local.access.client_options import ClientOptions
+from deploy.local.bind import member_bind_of
 from deploy.local.hints import hints_of
 from deploy.local.launched import Launched
 from deploy.local.memcached import memcached_row
-from deploy.local.plan import ClusterKind, ClusterPlan, describe_data
+from deploy.spec.plan import ClusterKind, ClusterPlan, describe_data
 from node.cluster.announcement import announced, is_loopback, reachable
 from node.config.config import ConfigError, StartError
 from node.network.listeners import addresses_to_bind

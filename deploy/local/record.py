@@ -23,8 +23,8 @@ from typing import Any, Final, Self
 
 from client.errors import Failed
 from client.topology import EndpointPorts
-from deploy.local.plan import ClusterKind, ClusterSettings
-from deploy.local.processes import ProcessKey, is_alive, open_files
+from deploy.processes import ProcessKey, is_alive, open_files
+from deploy.spec.plan import ClusterKind, ClusterSettings
 from gossip.state import LOCK_FILE, replace_file
 from node.config.siblings import LAUNCHER_LOCK
 

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 from client.inspection.node_view import observe_all
 from deploy.local.disk import free_bytes_at
 from deploy.local.own_members import own_views
+from deploy.local.stopping import fails_last_snapshot
 from deploy.local.upkeep import FULL_BYTES
-from deploy.operations.stopping import fails_last_snapshot
 
 if TYPE_CHECKING:
-    from deploy.local.plan import ClusterPlan
+    from deploy.spec.plan import ClusterPlan
 
 NOT_SAVED: Final = "ERR Errors trying to SHUTDOWN. Check logs."
 ASK_MS: Final = 500  # short, because the stop itself finds a failure that is missed here

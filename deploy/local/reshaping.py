@@ -9,12 +9,13 @@ from dataclasses import dataclass
 
 from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView
+from client.text import some
 from client.topology import Address, NodeLine
 from client.units import size
 from deploy.local.formation import Command
 from gossip.shape import COPIES_MAX, Shape
 from node.slots import shape_planner
-from node.slots.shape_planner import PlannedNode, moves_to, primaries_of, some
+from node.slots.shape_planner import PlannedNode, moves_to, primaries_of
 from node.slots.slot_balance import Move
 
 

@@ -14,7 +14,7 @@ from deploy.local.node_directory import clear_directory, set_aside
 from deploy.local.orderly_stop import end_children
 from deploy.local.orders import WantedNodes
 from deploy.local.own_members import first_own
-from deploy.local.plan import ClusterPlan, ProcessPlan
+from deploy.spec.plan import ClusterPlan, ProcessPlan
 
 
 async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:

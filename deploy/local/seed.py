@@ -1,7 +1,7 @@
 """Chooses the node that the other processes of a local cluster join."""
 
 from deploy.local.member_states import state_shows
-from deploy.local.plan import ClusterPlan
+from deploy.spec.plan import ClusterPlan
 from gossip.removal import was_removed
 
 

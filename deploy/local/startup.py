@@ -14,10 +14,10 @@ from deploy.local.crowding import CATCH_UP_S, crowded_settings, until_caught_up,
 from deploy.local.first_start import mark_opened
 from deploy.local.forming import Forming
 from deploy.local.life import LifeEvent, Stage
-from deploy.local.plan import ClusterKind, ClusterPlan
 from deploy.local.ready_report import report_data, report_ready
 from deploy.local.record import cannot_write
 from deploy.local.witness import end_witness, run_witness
+from deploy.spec.plan import ClusterKind, ClusterPlan
 from node.lifecycle.restore_mark import end_restoring, mark_restoring
 
 if TYPE_CHECKING:

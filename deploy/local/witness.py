@@ -17,12 +17,12 @@ from deploy.local.adoption import Adopted, running_as
 from deploy.local.child import Spawner, log_path
 from deploy.local.launched import Launched
 from deploy.local.member_states import state_shows, voter_set_in
-from deploy.local.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, ProcessPlan
-from deploy.local.processes import identify
 from deploy.local.record import Started
-from deploy.local.shared_settings import by_key
 from deploy.local.spawn import last_line
 from deploy.local.supervision import TERMINATE_MS
+from deploy.processes import identify
+from deploy.spec.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, ProcessPlan
+from deploy.spec.settings import by_key
 from gossip.saved_state import SavedState
 from node.config.service_parameters import LOCAL_CONFIG, LOCAL_PORT, UNIX_SOCKETS
 

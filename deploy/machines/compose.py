@@ -7,8 +7,8 @@ Each container has a fixed address, so that the certificate can name it and memb
 from collections.abc import Sequence
 from typing import Final
 
+from deploy.installed import INSTALLED
 from deploy.machines.layout import CONTAINERS, Member
-from deploy.machines.member_config import INSTALLED
 from node.version import GRAPEVINE_VERSION
 
 _HEAD: Final = """\

@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import Final
 
 from client.login import MEMBER_PASSWORD_FILE
+from deploy.drop_in.preset import preset_beside
 from deploy.local.access.certificates import make_authority
 from deploy.local.access.password import empty_password_notice, make_password, password_file, read_password
 from deploy.local.access.tls_files import ca_file, tls_directory
-from deploy.local.drop_in import preset_beside
-from deploy.local.plan import PROXY_PORT, PlanError
-from deploy.local.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT
 from deploy.machines.certificates import update_authority
 from deploy.machines.layout import Member, seeds_of
 from deploy.machines.member_config import member_config, taken_ports
+from deploy.spec.plan import PROXY_PORT, PlanError
+from deploy.spec.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT
 from node.config.config import Config
 from node.config.config_file import read_typed, replace_file
 from router.proxy.config_set import conflict_of

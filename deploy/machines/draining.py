@@ -15,10 +15,10 @@ from client.errors import Failed
 from client.inspection.finding import Finding
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
-from deploy.machines.failovers import fail_over
-from deploy.machines.primaries import failovers_to_drain, successors_of
 from deploy.machines.survey import Survey, survey_when_ready
 from deploy.operations.consent import is_accepted
+from deploy.operations.failovers import fail_over
+from deploy.operations.primaries import failovers_to_drain, successors_of
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter

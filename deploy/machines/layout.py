@@ -10,7 +10,7 @@ from typing import Final
 
 from client.ports import BUS_OFFSET
 from client.topology import Address
-from deploy.local.plan import OWN_PORTS_OFFSET, PORT_MAX, Kind, PlanError, check_router_count, is_beside_bus
+from deploy.spec.plan import OWN_PORTS_OFFSET, PORT_MAX, Kind, PlanError, check_router_count, is_beside_bus
 
 NODES_PER_MACHINE: Final = 2
 NODES_IN_COMPOSE: Final = 6

@@ -8,20 +8,19 @@ from typing import Final
 from client.login import MEMBER_USER
 from client.ports import BUS_OFFSET
 from client.topology import Address
-from deploy.local.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir, sharing_settings
-from deploy.local.shared_settings import is_drop_in
+from deploy.installed import CONTAINERS_MACHINE, INSTALLED
 from deploy.machines.layout import CONTAINERS, Member
+from deploy.spec.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir, sharing_settings
+from deploy.spec.settings import is_drop_in
 from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
 from node.config.service_parameters import LOCAL_CONFIG, LOCAL_PORT
 from node.config.tiering_parameters import check_tiering
 lazy from node.server import Node  # loads the engine
 
-INSTALLED: Final = "/etc/grapevine"  # where a process finds its files, also in a container
 APP_CONFIG: Final = "app.conf"
 SENTINEL_PORT: Final = "sentinel-port"
 
-CONTAINERS_MACHINE: Final = "host"  # the parameter `machine` of all containers of a Compose file
 # Parameters that the shared file must not have, and what to use instead.
 MANAGED: Final = {
     **dict.fromkeys(("requirepass", "masterauth"), "write the password into the file `password`"),

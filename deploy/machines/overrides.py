@@ -12,10 +12,10 @@ from client.errors import Failed
 from client.login import MEMBER_PASSWORD_FILE, MEMBER_USER, Login, acting_as
 from client.tls import trusting, using_tls
 from client.topology import Address
+from deploy.advice.parameter_checks import overridden
 from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import ca_file
 from deploy.machines.layout import CONTAINERS, Member, seeds_of
-from deploy.operations.rolling import overridden
 from node.config.cluster_parameters import why_not_shared
 from node.config.config import Config
 from node.config.redis_conf import BY_ANY_NAME

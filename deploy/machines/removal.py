@@ -28,13 +28,13 @@ from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
 from deploy.local.reshaping import foresee, shape_of
-from deploy.machines.failovers import fail_over, spread_primaries
-from deploy.machines.primaries import failovers_to_drain
-from deploy.machines.roles import planned_nodes
 from deploy.machines.survey import Survey, survey_when_ready
 from deploy.operations.consent import is_accepted
+from deploy.operations.failovers import fail_over, spread_primaries
 from deploy.operations.placement import repair_placement
+from deploy.operations.primaries import failovers_to_drain
 from deploy.operations.rebalancing import room_warning
+from deploy.operations.roles import planned_nodes
 from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch
 from deploy.operations.scale_remote import MORE, SHAPE_TIMEOUT_MS
 from gossip.shape import Shape

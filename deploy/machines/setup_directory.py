@@ -15,12 +15,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from deploy.drop_in.preset import require_drop_in
+from deploy.installed import INSTALLED
 from deploy.local.access.password import password_file
 from deploy.local.access.tls_files import ca_file
-from deploy.local.drop_in import require_drop_in
-from deploy.local.plan import PROXY_PORT, PlanError
-from deploy.local.proxy_port import refuse_other_layout
-from deploy.local.shared_settings import is_drop_in
 from deploy.machines.certificates import certify_machine
 from deploy.machines.compose import compose_file
 from deploy.machines.directory import (
@@ -40,8 +38,11 @@ from deploy.machines.layout import (
     parse_hosts,
     parse_tls_names,
 )
-from deploy.machines.member_config import INSTALLED, check_shared, hints_for_clients
+from deploy.machines.member_config import check_shared, hints_for_clients
 from deploy.machines.overrides import override_notes
+from deploy.spec.plan import PROXY_PORT, PlanError
+from deploy.spec.proxy_port import refuse_other_layout
+from deploy.spec.settings import is_drop_in
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
 

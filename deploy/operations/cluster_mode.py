@@ -20,12 +20,13 @@ from client.errors import Failed
 from client.inspection.member_health import disk_failure
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
+from client.settings import parameters
 from client.topology import Address, BadView, parse_info
 from deploy.local.orders import enable_cluster_mode
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.record import ClusterRecord
 from deploy.operations.restart_local import RollingRestart
-from deploy.operations.rolling import DISK_S, parameters
+from deploy.operations.rolling import DISK_S
 from deploy.operations.scale_local import scaling_alone
 
 if TYPE_CHECKING:

@@ -32,8 +32,8 @@ from deploy.advice.router_load import check_router_load
 from deploy.following.follower import FollowProgress, read_progress
 from deploy.following.side import Side, survey
 from deploy.local.ports import cluster_directory
-from deploy.local.processes import is_alive
 from deploy.local.record import RecordError, read_record
+from deploy.processes import is_alive
 
 _WARNED: Final = frozenset(
     {ProblemKind.SAVE_FAILED, ProblemKind.MEMORY_NEARLY_FULL, ProblemKind.CLIENTS_NEARLY_FULL}

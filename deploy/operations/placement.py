@@ -15,17 +15,10 @@ from client.inspection.cluster_checks import crowded_shards
 from client.inspection.discovery import discover
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe_all
+from client.settings import parameters
 from client.slot_moves import Interrupted
 from client.topology import Address
-from deploy.operations.rolling import (
-    HEALTHY_S,
-    POLL_S,
-    LoadingWatch,
-    is_in_sync,
-    is_loading,
-    parameters,
-    wait_healthy,
-)
+from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch, is_in_sync, is_loading, wait_healthy
 from node.slots.placement_repair import Copy, next_repair
 
 if TYPE_CHECKING:

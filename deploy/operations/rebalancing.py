@@ -15,15 +15,16 @@ from client.inspection.namespace_usage import node_usage
 from client.inspection.node_view import NodeView
 from client.inspection.slot_weights import MEASURES, slot_sizes, slot_weights
 from client.slot_moves import Interrupted, move_slots
+from client.text import some
 from client.topology import Address
 from deploy.local.interrupts import until_interrupted
 from deploy.local.reshaping import dead_nodes, missed_replicas, nodes_of, shortages
-from deploy.machines.failovers import spread_primaries
 from deploy.operations.consent import is_accepted
+from deploy.operations.failovers import spread_primaries
 from deploy.operations.placement import repair_placement
 from deploy.operations.scale_memory import check_moves
 from gossip.slots import slot_ranges
-from node.slots.shape_planner import PlannedNode, some
+from node.slots.shape_planner import PlannedNode
 from node.slots.slot_balance import Move, plan_moves
 
 if TYPE_CHECKING:

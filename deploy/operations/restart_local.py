@@ -24,32 +24,28 @@ from client.connection import TIMEOUT_MS
 from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, observe_all
-from client.settings import reset_in_cluster, settings_at
+from client.settings import own_parameters, reset_in_cluster, settings_at
+from client.text import some
 from client.topology import Address
-from deploy.advice.parameter_checks import check_parameters
+from deploy.advice.parameter_checks import check_parameters, overridden
 from deploy.drop_in.older_dump import keeps_older_dump
+from deploy.launch.disk_space import check_disk
 from deploy.local.access.default_user import takes_password
-from deploy.local.access.member_login import changes_beside_login, locks_members_out
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.password import shared_config
-from deploy.local.access.user_edits import UserEdits
 from deploy.local.adoption import Adopted
 from deploy.local.child import log_path
 from deploy.local.interrupts import until_interrupted
 from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
 from deploy.local.own_members import refuse_neighbours
-from deploy.local.owner.edits import belongs_in_file
 from deploy.local.owner.rolling_edits import RollingEdits
-from deploy.local.plan import ClusterKind, ProcessPlan, refuse_own_to_each
 from deploy.local.ports import FOR_CLIENTS, check_ports, ports_of
-from deploy.local.processes import ProcessKey, is_alive, send_signal
-from deploy.local.proxy_port import refuse_other_layout
 from deploy.local.record import ClusterRecord, existing_record
 from deploy.local.resizing import answering_port
-from deploy.local.shared_settings import by_key, canonical, key_of, with_changes
 from deploy.local.spawn import last_line
+from deploy.local.stopping import Unsaved, find_unsaved, refuse_data_loss
 from deploy.local.supervision import BACKOFF_MOST_MS
-from deploy.operations.disk_space import check_disk
+from deploy.local.user_edits import UserEdits
 from deploy.operations.restart_memory import check_memory
 from deploy.operations.rolling import (
     END_S,
@@ -57,16 +53,18 @@ from deploy.operations.rolling import (
     Unhealthy,
     describe_changes,
     is_in_sync,
-    overridden,
-    own_parameters,
     wait_healthy,
     wait_out_leases,
 )
 from deploy.operations.scale_local import scaling_alone
-from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
+from deploy.processes import ProcessKey, is_alive, send_signal
+from deploy.spec.edits import belongs_in_file
+from deploy.spec.member_login import changes_beside_login, locks_members_out
+from deploy.spec.plan import ClusterKind, ProcessPlan, refuse_own_to_each
+from deploy.spec.proxy_port import refuse_other_layout
+from deploy.spec.settings import by_key, canonical, key_of, with_changes
 from gossip.releases import release_conflict
 from node.config.config import ConfigError
-from node.slots.shape_planner import some
 from node.version import GRAPEVINE_VERSION, numbers_of
 
 if TYPE_CHECKING:

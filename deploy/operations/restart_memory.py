@@ -13,9 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
-from deploy.local.forking import Forking, forking_of
-from deploy.local.processes import PROC, ProcessKey, is_forked
-from deploy.operations.footprint import (
+from deploy.launch.footprint import (
     HEADROOM_BYTES,
     LAUNCHER_BYTES,
     LONE_LAUNCHER_BYTES,
@@ -23,7 +21,9 @@ from deploy.operations.footprint import (
     harm,
     member_bytes,
 )
-from deploy.operations.stopping import finds_data_again
+from deploy.local.forking import Forking, forking_of
+from deploy.local.stopping import finds_data_again
+from deploy.processes import PROC, ProcessKey, is_forked
 from node.memory.budget import SLACK_BYTES_MAX
 from node.memory.cgroup import Cgroup
 from node.memory.guests import added_bytes, is_command, private_bytes

@@ -24,9 +24,10 @@ from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.node_view import NodeView, observe_all
 from client.resp import ErrorReply
+from client.settings import own_parameters
 from client.topology import Address
-from deploy.local.plan import OWN_PORTS_OFFSET
 from deploy.local.spawn import describe_exit, last_words
+from deploy.local.stopping import Unsaved, find_unsaved, refuse_data_loss
 from deploy.operations.rolling import (
     END_S,
     HEALTHY_S,
@@ -34,11 +35,10 @@ from deploy.operations.rolling import (
     POLL_S,
     LoadingWatch,
     describe_changes,
-    own_parameters,
     wait_healthy,
     wait_out_leases,
 )
-from deploy.operations.stopping import Unsaved, find_unsaved, refuse_data_loss
+from deploy.spec.plan import OWN_PORTS_OFFSET
 from node.engine.requests.reply import POLL_NAME
 from node.version import numbers_of
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -16,9 +15,8 @@ from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.health import HEALTH, find_troubles
 from client.inspection.member_health import ProblemKind, disk_failure
 from client.inspection.node_view import NodeView, observe_all
-from client.settings import as_dict, settings_at, values_at
+from client.settings import as_dict
 from client.topology import Address, parse_info
-from deploy.local.shared_settings import canonical
 from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 
 POLL_S: Final = 0.2
@@ -125,18 +123,6 @@ async def wait_healthy(
         await trio.sleep(POLL_S)
 
 
-async def overridden(address: Address, changes: Sequence[str]) -> list[str]:
-    """A sentence for each of these `name=value` that this member's cluster overrides. Raises Failed."""
-    if not (given := canonical(changes)):
-        return []
-    return [
-        f"the cluster's setting of {name} overrides the new value, until you run grapevine config"
-        f" reset {name}"
-        for name, value in sorted((await settings_at(address)).items())
-        if given.get(name, value) != value
-    ]
-
-
 def is_loading(view: NodeView | str) -> bool:
     """Whether a member loads or copies data. One that reads its own files answers LOADING, so has no view."""
     return "LOADING" in view if isinstance(view, str) else view.loading
@@ -155,20 +141,6 @@ async def is_in_sync(replica: NodeView) -> bool:
     """Whether the voters count this replica as one that could take over."""
     info = parse_info(await call_ok(replica.address, "INFO", "cluster"), replica.address)
     return replica.id in info.get("grapevine_in_sync", "").split(",")
-
-
-async def parameters(address: Address, *names: str) -> dict[str, str]:
-    """The present values of these parameters of a member, or of all."""
-    reply = await call_ok(address, "CONFIG", "GET", *(names or ["*"]))
-    assert isinstance(reply, list)
-    return as_dict(reply)
-
-
-async def own_parameters(view: NodeView) -> dict[str, str]:
-    """For `describe_changes`: all of a process's own values; none if it does not tell them."""
-    with suppress(Failed):
-        return await values_at(view)
-    return {}
 
 
 def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> str:

@@ -11,10 +11,11 @@ from client.call import Refused, call_ok
 from client.errors import Failed
 from client.inspection.discovery import discover
 from client.inspection.node_view import NodeView
+from client.text import some
 from client.topology import Address
-from deploy.machines.roles import FirstRoles, first_roles, planned_nodes
+from deploy.operations.roles import FirstRoles, first_roles, planned_nodes
 from gossip.shape import Shape
-from node.slots.shape_planner import PlannedNode, some
+from node.slots.shape_planner import PlannedNode
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter

@@ -26,7 +26,7 @@ from client.inspection.member_health import disk_trouble
 from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, can_bind, is_free
 from client.slot_moves import Interrupted, is_moving, repeated_failure
-from client.text import many
+from client.text import many, some
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
@@ -35,7 +35,6 @@ from deploy.local.access.own_login import enter_own
 from deploy.local.access.tls_files import ca_file
 from deploy.local.orders import WantedNodes, reshape, supervised_record
 from deploy.local.own_members import refuse_neighbours
-from deploy.local.plan import PORT_MAX, ClusterKind, ClusterPlan, ProcessPlan
 from deploy.local.record import ClusterRecord, existing_record, read_record
 from deploy.local.reshaping import (
     ScaleStep,
@@ -51,10 +50,11 @@ from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import check_copies, room_warning, see, show_moves
 from deploy.operations.scale_memory import check_new_shape
+from deploy.spec.plan import PORT_MAX, ClusterKind, ClusterPlan, ProcessPlan
 from gossip.pacing import pause_ms
 from gossip.shape import Shape
 from node.config.file_access import access_of, grant
-from node.slots.shape_planner import PlannedNode, some
+from node.slots.shape_planner import PlannedNode
 from node.slots.slot_balance import Move
 lazy from deploy.local.access.certificates import certify_cluster  # slow, and only for TLS
 

@@ -18,10 +18,10 @@ from client.errors import Failed
 from client.resp import ErrorReply
 from deploy.local.access.own_login import enter_own
 from deploy.local.orders import supervised_record
-from deploy.local.plan import SHARDS_MAX, ClusterPlan, memcached_nodes
 from deploy.local.record import existing_record
 from deploy.operations.scale_local import ports_for_new_nodes, resize
 from deploy.operations.scale_memory import check_new_processes
+from deploy.spec.plan import SHARDS_MAX, ClusterPlan, memcached_nodes
 from gossip.shape import Shape
 from node.backups.primaries import first_failure
 

@@ -17,7 +17,7 @@ from deploy.container import PROCESS_BYTES, Container
 from node.slots.reconciler import MOVES_AT_ONCE
 
 if TYPE_CHECKING:
-    from deploy.local.plan import ClusterPlan
+    from deploy.spec.plan import ClusterPlan
     from node.slots.shape_planner import PlannedNode
     from node.slots.slot_balance import Move
 

@@ -24,10 +24,10 @@ from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
 from deploy.following.way_back import check_outside_replicas
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of, shape_of
-from deploy.machines.roles import next_trade, planned_nodes
 from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement, replace_replica
 from deploy.operations.rebalancing import check_copies, room_warning, see
+from deploy.operations.roles import next_trade, planned_nodes
 from deploy.operations.rolling import wait_healthy
 from deploy.operations.scale_first import form, wait_for_nodes
 from gossip.shape import Shape

@@ -24,14 +24,14 @@ from deploy.local.access.own_login import enter_own
 from deploy.local.child import log_path
 from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
 from deploy.local.own_members import refuse_neighbours
-from deploy.local.own_ports import candidate_ports, own_ports_for, router_count
-from deploy.local.plan import ClusterPlan, check_router_count
 from deploy.local.ports import check_ports
 from deploy.local.record import existing_record
 from deploy.local.resizing import answering_port
 from deploy.local.spawn import last_line
 from deploy.operations.rolling import HEALTHY_S, POLL_S
 from deploy.operations.scale_memory import check_new_processes
+from deploy.spec.own_ports import candidate_ports, own_ports_for, router_count
+from deploy.spec.plan import ClusterPlan, check_router_count
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter

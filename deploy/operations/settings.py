@@ -21,6 +21,7 @@ from client.settings import (
     set_in_cluster,
     values_at,
 )
+from client.text import some
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
@@ -29,7 +30,6 @@ from node.config.cluster_parameters import shared_parameter, shared_values
 from node.config.config import SetError, describe_unknown
 from node.config.redis_conf import BY_ANY_NAME
 from node.databases import SETTING
-from node.slots.shape_planner import some
 from node.version import GRAPEVINE_VERSION, is_at_least
 from router.conf_record import read_conf_record
 

@@ -27,13 +27,13 @@ from deploy.local.launched import Launched
 from deploy.local.launcher import Launcher
 from deploy.local.life import Stage
 from deploy.local.orders import stop
-from deploy.local.plan import ProcessPlan
-from deploy.local.processes import ProcessKey, is_alive, send_signal
 from deploy.local.record import DirectoryLock, RecordError, existing_record, read_record
 from deploy.local.refused_stop import describe_refusal, find_unable_primary
 from deploy.local.report import Reporter
+from deploy.local.stopping import SaveProgress, Unsaved, stop_again
 from deploy.local.supervision import TERMINATE_MS
-from deploy.operations.stopping import SaveProgress, Unsaved, stop_again
+from deploy.processes import ProcessKey, is_alive, send_signal
+from deploy.spec.plan import ProcessPlan
 from node.config.config import ConfigError
 
 # The launcher stops three groups in turn, and each may take TERMINATE_MS before it is killed.

@@ -10,7 +10,7 @@ from typing import Final
 
 from client.ports import BUS_OFFSET
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE
-from deploy.local.plan import MEMCACHED
+from deploy.spec.plan import MEMCACHED
 from manage.groups import TIER_FOLDER
 from manage.kubernetes.kustomization import Object, build, named, set_image
 from manage.kubernetes.plan import NAME, PodPlan

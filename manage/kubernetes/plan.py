@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.topology import Address
-from deploy.local.plan import ClusterPlan
+from deploy.spec.plan import ClusterPlan
 
 NAME: Final = "grapevine"  # of everything in deploy/kubernetes
 ROUTERS: Final = f"{NAME}-router"

@@ -29,9 +29,9 @@ from deploy.kubernetes.kubeconfig import Kubeconfig
 from deploy.kubernetes.kubeconfig_files import kubeconfig_files
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
-from deploy.local.plan import MEMCACHED, ClusterPlan, memcached_nodes
 from deploy.operations.scale_memcached import HEARD_S
 from deploy.operations.scale_remote import reach as reach_shape
+from deploy.spec.plan import MEMCACHED, ClusterPlan, memcached_nodes
 from gossip.shape import Shape
 from manage.backup import RESTORED, start_anew
 from manage.kubernetes.api import POLL_S, KubernetesApi

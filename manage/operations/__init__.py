@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
-from deploy.local.plan import PlanError
+from deploy.spec.plan import PlanError
 from manage.group_reconciler import GroupReconciler
 from manage.groups import cluster_ids
 from manage.operations import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import Final
 
-from deploy.local.plan import REPLICAS_MAX, SHARDS_MAX
+from deploy.spec.plan import REPLICAS_MAX, SHARDS_MAX
 from manage.operations.request import Handlers, Request, moment, tag_handlers
 from manage.scaling import METRICS, NODE_GROUPS, REPLICAS, RESOURCE, target_key
 from manage.settings import ACCOUNT

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from deploy.local.plan import MEMCACHED
+from deploy.spec.plan import MEMCACHED
 from manage.groups import CacheNode, clusters_of, joining_members, members_of, plan_of
 from manage.operations.creation import MEMCACHED_NODES_MAX, cache_cluster
 from manage.operations.replicas import add_replica, remove_replica

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from client.ports import BUS_OFFSET
-from deploy.local.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
+from deploy.spec.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
 from manage.buckets import url_of_arn
 from manage.catalogue import CATALOGUE, GIB, EngineVersion
 from manage.groups import members_of, password_hash, plan_of

@@ -11,7 +11,7 @@ from typing import Final
 
 from client.inspection.finding import Finding
 from client.units import size
-from deploy.local.plan import MEMCACHED
+from deploy.spec.plan import MEMCACHED
 from manage.following import ACCEPT_TAG
 from manage.groups import DEFAULT, hidden_users, memory_limit_bytes, users_of
 from manage.observed_group import ObservedGroup

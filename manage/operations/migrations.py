@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from deploy.local.plan import PORT_MAX
+from deploy.spec.plan import PORT_MAX
 from manage.following import ACCEPT_TAG, SKIP_TYPES_TAG, UNKNOWN
 from manage.operations.datastore_members import check_can_follow, check_not_member
 from manage.operations.replication_groups import available_group, changed, find_group

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from deploy.local.plan import MEMCACHED
+from deploy.spec.plan import MEMCACHED
 from manage.groups import wanted_of
 from manage.state import Group, ManagerState
 from node.config.config import Config, ConfigError, StartError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from deploy.local.plan import REPLICAS_MAX
+from deploy.spec.plan import REPLICAS_MAX
 from manage.groups import CacheNode, joining_members, members_of, plan_of
 from manage.operations.request import Request
 from manage.operations.responses import UNOBSERVED

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from deploy.local.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
+from deploy.spec.plan import MEMCACHED, REPLICAS_MAX, SHARDS_MAX
 from manage.catalogue import CATALOGUE
 from manage.groups import (
     DEFAULT_USER,

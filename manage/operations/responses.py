@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from client.topology import Address
-from deploy.local.plan import MEMCACHED
+from deploy.spec.plan import MEMCACHED
 from manage.catalogue import CATALOGUE
 from manage.group_reconciler import GroupReconciler
 from manage.groups import DURABILITY, CacheNode, members_of, node_group_id, plan_of, primary_of

@@ -16,11 +16,11 @@ import logging
 from collections.abc import Iterator
 from typing import Final
 
+from client.text import some
 from gossip.register import ChangeRefused, NoMajority
 from gossip.slots import SLOT_COUNT
 from gossip.topology import shard_register
 from node.slot_databases import filled_slots, slot_size
-from node.slots.shape_planner import some
 from node.slots.slot_host import SlotHost
 from node.slots.slot_migrations import SlotMigrations
 from node.slots.slot_register import await_owners, emptying

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from client.text import some
 from gossip.pacing import pause_ms
 from gossip.register import ChangeRefused, NoMajority
 from gossip.shape import SHAPE_REGISTER, Wish, settling
@@ -26,7 +27,7 @@ from gossip.topology import SLOTS_REGISTER, ShardView, Topology
 from node.engine.requests.reply import CommandError
 from node.slot_databases import filled_slots, used_databases
 from node.slots.replica_swap import ReplicaSwap
-from node.slots.shape_planner import ShapeStep, due, nodes_in, some
+from node.slots.shape_planner import ShapeStep, due, nodes_in
 from node.slots.slot_balance import Move
 from node.slots.slot_host import SlotHost
 from node.slots.slot_migrations import SlotMigrations

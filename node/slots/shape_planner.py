@@ -21,6 +21,7 @@ from functools import cache, lru_cache
 from itertools import chain, pairwise
 
 from client.inspection.placement import MACHINE, ZONE, Place, failure_domains, shared_domains
+from client.text import many, some
 from gossip.shape import Shape, Wish
 from gossip.topology import SLOT_COUNT, ShardView, Topology
 from node.slots.placement_repair import Copy, next_repair
@@ -97,12 +98,12 @@ class ShapeStep:
         if self.waiting_for:
             return f"waits for {self.waiting_for}"
         if self.successors:
-            return f"{_count(len(self.successors), 'shard')} to fail over from departing nodes"
+            return f"{many(len(self.successors), 'shard')} to fail over from departing nodes"
         if self.parts:
-            return f"{_count(len(self.parts), 'node')} to change role"
+            return f"{many(len(self.parts), 'node')} to change role"
         if self.moves:
-            return f"{_count(sum(len(move.slots) for move in self.moves), 'slot')} to move"
-        return f"{_count(self.missing, 'more node')} needed" if self.missing else ""
+            return f"{many(sum(len(move.slots) for move in self.moves), 'slot')} to move"
+        return f"{many(self.missing, 'more node')} needed" if self.missing else ""
 
 
 def nodes_in(topology: Topology, spare: Collection[str] = ()) -> list[PlannedNode]:
@@ -427,12 +428,3 @@ def _given_up(nodes: Sequence[PlannedNode], count: int) -> tuple[tuple[str, str]
         replicas.remove(one)
         parts.append((one.id, ""))
     return tuple(parts)
-
-
-def some(names: Sequence[str]) -> str:
-    """Joins the first three names and counts the rest, so that a message stays short."""
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
-
-
-def _count(number: int, what: str) -> str:
-    return f"{number} {what}{'s' * (number != 1)}"

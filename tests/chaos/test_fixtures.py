@@ -14,7 +14,7 @@ from redis.cluster import RedisCluster
 from redis.retry import Retry
 
 from chaos.fixtures.resets import RESETS
-from deploy.local.processes import identify, is_alive
+from deploy.processes import identify, is_alive
 from node.shard_state import KINDS
 from pytest_grapevine import Grapevine, GrapevineError
 from tests.support.waiting import wait_until

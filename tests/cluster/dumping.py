@@ -8,8 +8,8 @@ from redis import Redis
 
 from client.ports import free_ports
 from deploy.local.adoption import find_running
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
+from deploy.processes import is_alive, send_signal
 from tests.cluster.asking import ask, last
 from tests.cluster.local import grapevine
 from tests.support.oracle import RedisServer

@@ -9,7 +9,7 @@ from pathlib import Path
 import redis
 
 from client.ports import free_ports
-from deploy.local.processes import ProcessKey, identify, send_signal
+from deploy.processes import ProcessKey, identify, send_signal
 from tests.cluster.access import connect
 from tests.cluster.local import grapevine, launched
 from tests.support.waiting import wait_until

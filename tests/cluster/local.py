@@ -26,10 +26,10 @@ from chaos.scenarios.watch import Timeouts, members, wait_whole
 from client.inspection.cluster_view import ClusterView
 from client.ports import free_ports
 from client.topology import Address
-from deploy.local.access.bus_key import bus_key_file
-from deploy.local.plan import proxy_port_in
-from deploy.local.processes import is_alive, send_signal
+from deploy.local.bus_key import bus_key_file
 from deploy.local.record import read_record
+from deploy.processes import is_alive, send_signal
+from deploy.spec.plan import proxy_port_in
 from tests.cluster.access import client_options, connect, grapevine_options, logged_in, open_socket, securing
 from tests.support import preloaded, timings
 from tests.support.processes import ServerProcess

@@ -11,8 +11,8 @@ from redis.retry import Retry
 
 from client.inspection.survivors import survey_members
 from client.topology import Address
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
+from deploy.processes import is_alive, send_signal
 from gossip.votes import VOTERS, VoterSet
 from tests.cluster.access import HOST, connect, logged_in
 from tests.cluster.local import LocalCluster

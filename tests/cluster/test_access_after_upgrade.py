@@ -15,8 +15,8 @@ from client.login import MEMBER_USER
 from client.ports import LOCAL_HOST, free_ports
 from deploy.apply.cluster_file import read_cluster_file
 from deploy.apply.host_files import write_hosts
-from deploy.local.access.bus_key import bus_key_file
-from deploy.local.owner.overrides import OVERRIDES_FILE
+from deploy.drop_in.overrides import OVERRIDES_FILE
+from deploy.local.bus_key import bus_key_file
 from tests.cluster.local import bus_key_of
 from tests.cluster.two_versions import NEW, OLD, DropIn, Members, needs_release, output_of
 from tests.support import timings

@@ -20,10 +20,10 @@ import yaml
 
 from chaos.hosts import host, inside
 from chaos.launching import ServerProcess
-from deploy.local.access.bus_key import bus_key_file
+from deploy.installed import INSTALLED
+from deploy.local.bus_key import bus_key_file
 from deploy.local.record import existing_record, write_record
 from deploy.local.spawn import grapevine_argv
-from deploy.machines.member_config import INSTALLED
 from tests.cluster.listeners import listeners, served_elsewhere, served_to_another_user
 from tests.cluster.local import HERE, grapevine
 from tests.cluster.namespaces import machines

@@ -14,8 +14,8 @@ from chaos.scenarios.watch import way_in
 from client.ports import free_ports
 from client.topology import Address
 from deploy.local.adoption import find_running
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, read_record
+from deploy.processes import is_alive, send_signal
 from tests.cluster.asking import ask, last, until
 from tests.cluster.local import grapevine, launched, running_cluster
 from tests.cluster.owned_drop_in import DropIn

@@ -7,11 +7,11 @@ import pytest
 import redis
 
 from client.login import MEMBER_USER, WAY_BACK_PREFIX
-from deploy.local.access.bus_key import bus_key_file
-from deploy.local.processes import is_alive, send_signal
+from deploy.local.bus_key import bus_key_file
 from deploy.local.record import existing_record
-from deploy.local.shared_settings import by_key
 from deploy.local.spawn import grapevine_argv
+from deploy.processes import is_alive, send_signal
+from deploy.spec.settings import by_key
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
 from tests.cluster.owned_drop_in import DropIn

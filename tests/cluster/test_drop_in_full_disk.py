@@ -9,8 +9,8 @@ import pytest
 import redis
 
 from chaos.launching import ServerProcess
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.spawn import grapevine_argv
+from deploy.processes import is_alive, send_signal
 from tests.cluster.asking import ask, until
 from tests.cluster.local import grapevine
 from tests.cluster.owned_drop_in import DropIn

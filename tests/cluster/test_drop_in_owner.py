@@ -9,9 +9,9 @@ import trio
 
 from client.topology import Address
 from deploy.local.first_start import OPENED_FILE
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record, write_record
 from deploy.operations import restart_remote
+from deploy.processes import is_alive, send_signal
 from router.conf_record import CONF_RECORD
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine

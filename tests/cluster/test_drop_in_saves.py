@@ -11,8 +11,8 @@ import pytest
 from redis import Redis
 
 from bench.harness.probe import Probe
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
+from deploy.processes import is_alive, send_signal
 from tests.cluster.asking import ask, last
 from tests.cluster.dumping import DropIn, day_at, write_day
 from tests.cluster.local import kill_leftovers

@@ -10,8 +10,8 @@ import redis
 
 from chaos.launching import ServerProcess, answers, launched
 from client.ports import free_ports
+from deploy.drop_in.preset import preset_beside
 from deploy.local.adoption import find_running
-from deploy.local.drop_in import preset_beside
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.asking import until

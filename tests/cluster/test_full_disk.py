@@ -15,8 +15,8 @@ import pytest
 import redis
 
 from deploy.local.adoption import find_running
-from deploy.local.processes import ProcessKey, is_alive
 from deploy.local.record import read_record
+from deploy.processes import ProcessKey, is_alive
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.waiting import wait_until
 

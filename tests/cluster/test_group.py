@@ -17,7 +17,7 @@ from redis.sentinel import MasterNotFoundError, Sentinel
 
 from bench.harness.writer import Writer
 from client.ports import free_ports
-from deploy.local.processes import send_signal
+from deploy.processes import send_signal
 from tests.cluster.group import Group, running_group
 from tests.cluster.local import bus_key_of, grapevine, process
 from tests.support.waiting import wait_until

@@ -9,7 +9,7 @@ import redis
 from redis.exceptions import ResponseError
 from redis.sentinel import MasterNotFoundError, Sentinel
 
-from deploy.local.processes import identify, send_signal
+from deploy.processes import identify, send_signal
 from tests.cluster.group import running_group
 from tests.support.waiting import wait_until
 

@@ -31,10 +31,10 @@ from deploy.backups import backup, restore
 from deploy.backups.log_source import open_source
 from deploy.backups.verify import read_source
 from deploy.local.adoption import find_running
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
 from deploy.local.spawn import grapevine_argv
 from deploy.operations import cluster_mode, recovery, scale_local, shutdown
+from deploy.processes import is_alive, send_signal
 from manage.local_platform import LocalPlatform
 from manage.steps import StepOutcome
 from node.backups import attempts

@@ -9,7 +9,7 @@ from redis.cluster import RedisCluster
 
 from chaos import hosts
 from client.ports import free_ports
-from deploy.local.plan import OWN_PORTS_OFFSET
+from deploy.spec.plan import OWN_PORTS_OFFSET
 from tests.cluster import namespaces
 from tests.cluster.local import grapevine
 from tests.cluster.units import listens, supervised

@@ -16,7 +16,7 @@ import redis
 from client.login import MEMBER_USER
 from client.ports import free_ports
 from deploy.local.record import existing_record
-from deploy.local.shared_settings import by_key
+from deploy.spec.settings import by_key
 from gossip.state import STATE_FILE
 from tests.cluster.local import HERE, grapevine, kill_leftovers, raw
 from tests.support.waiting import wait_until

@@ -16,9 +16,9 @@ from pymemcache.exceptions import MemcacheServerError
 from pymemcache.serde import pickle_serde
 
 from client.ports import BUS_OFFSET, can_bind, free_ports
-from deploy.local.plan import MEMCACHED, ClusterPlan, PlanError, node_arguments
 from deploy.local.record import ClusterRecord
-from deploy.local.wanted_cluster import UpOptions, resolve
+from deploy.spec.plan import MEMCACHED, ClusterPlan, PlanError, node_arguments
+from deploy.spec.shape import UpOptions, resolve
 from tests.cluster.local import grapevine, kill_leftovers, launched, threaded_cache
 from tests.support.memcached import told_nodes
 

@@ -20,9 +20,9 @@ from redis.retry import Retry
 from bench.memory_limit import MB
 from chaos import launching
 from chaos.hosts import HUB, host, inside, ip, name
-from deploy.local.processes import command_line, is_alive, send_signal
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
+from deploy.processes import command_line, is_alive, send_signal
 from tests.cluster.local import bus_key_of, grapevine, launched
 from tests.cluster.namespaces import machines
 from tests.support.container import real_container

@@ -10,7 +10,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from deploy.local.drop_in import preset_beside
+from deploy.drop_in.preset import preset_beside
 from tests.cluster.access import connect
 from tests.cluster.local import grapevine, running_cluster, up
 from tests.support.oracle import RedisServer

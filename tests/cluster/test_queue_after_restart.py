@@ -10,7 +10,7 @@ from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
 from client.ports import free_port
-from deploy.local.processes import identify, is_alive
+from deploy.processes import identify, is_alive
 from tests.cluster.local import grapevine, running_cluster, up
 from tests.support.waiting import wait_until
 

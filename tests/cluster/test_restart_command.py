@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from redis.sentinel import Sentinel
 
-from deploy.local.processes import send_signal
 from deploy.local.record import read_record
+from deploy.processes import send_signal
 from tests.cluster.group import Group, running_group
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.waiting import wait_until

@@ -12,8 +12,8 @@ import pytest
 import redis
 
 from client.topology import NodeLine
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import read_record
+from deploy.processes import is_alive, send_signal
 from gossip.slots import slot_of
 from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, grapevine, running_cluster, up

@@ -13,7 +13,7 @@ import pytest
 import redis
 
 from bench.harness.writer import Writer
-from deploy.local.processes import identify, is_alive, send_signal
+from deploy.processes import identify, is_alive, send_signal
 from gossip.slots import slot_of
 from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, running_cluster

@@ -18,7 +18,7 @@ from pymemcache.exceptions import MemcacheUnexpectedCloseError
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
-from deploy.local.processes import identify, is_alive
+from deploy.processes import identify, is_alive
 from tests.cluster.access import connect
 from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster

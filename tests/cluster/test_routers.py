@@ -18,8 +18,8 @@ from redis.retry import Retry
 
 from chaos.lifecycle.application.run import Application
 from chaos.lifecycle.application.terms import Harm, Server
-from deploy.local.processes import identify
 from deploy.local.record import existing_record
+from deploy.processes import identify
 from router.siblings.links import ID_BITS
 from tests.cluster.local import grapevine, launched, running_cluster
 from tests.cluster.shard_events import frozen

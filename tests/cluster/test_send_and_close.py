@@ -14,7 +14,7 @@ from bench.harness.writer import Writer
 from client.ports import free_ports
 from client.tls import trusting
 from deploy.local.access.tls_files import ca_file
-from deploy.local.processes import identify, send_signal
+from deploy.processes import identify, send_signal
 from gossip.slots import slot_of
 from router.time_limits import TUNNEL_S
 from router.tunnels import CHECK_S

@@ -10,8 +10,8 @@ from itertools import count, cycle
 import pytest
 import redis
 
-from deploy.local.processes import send_signal
 from deploy.local.record import existing_record
+from deploy.processes import send_signal
 from tests.cluster.access import connect
 from tests.cluster.local import running_cluster
 

@@ -10,8 +10,8 @@ import pytest
 
 from client.ports import free_ports
 from deploy.local.first_start import OPENED_FILE
-from deploy.local.processes import send_signal
 from deploy.local.record import existing_record, write_record
+from deploy.processes import send_signal
 from node.lifecycle.restore_mark import end_restoring, mark_restoring
 from tests.cluster.access import open_socket
 from tests.cluster.asking import ask, last, plain, until

@@ -15,8 +15,8 @@ from redis.cluster import RedisCluster
 from redis.sentinel import Sentinel
 
 from client.ports import free_ports
-from deploy.local.processes import is_alive
 from deploy.local.record import read_record
+from deploy.processes import is_alive
 from tests.cluster.local import grapevine, launched, process
 from tests.support.certificates import Authority
 from tests.support.waiting import wait_until

@@ -14,8 +14,8 @@ import redis
 
 from chaos.launching import ServerProcess
 from client.ports import LOCAL_HOST, free_ports
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
+from deploy.processes import is_alive, send_signal
 from grapevine import PACKAGES
 from node.version import GRAPEVINE_VERSION
 from tests.cluster.local import HERE, kill_leftovers

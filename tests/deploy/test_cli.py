@@ -76,7 +76,7 @@ def test_the_help_of_up_does_not_load_the_launcher() -> None:
 
 def test_the_launcher_does_not_load_the_commands_of_a_node() -> None:
     """In a small container, they would take half of the room for data."""
-    code = "import sys, deploy.commands.plain_screen, deploy.operations.starting"
+    code = "import sys, deploy.commands.plain_screen, deploy.launch.run"
     code += "; sys.exit('node.commands' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 

@@ -7,7 +7,7 @@ import pytest
 import redis
 
 from client.ports import free_port
-from deploy.local.processes import command_line
+from deploy.processes import command_line
 from deploy.typed_secrets import without_secrets
 from node.config.redis_conf import BY_ANY_NAME
 from tests.cluster.local import process

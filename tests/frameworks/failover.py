@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from deploy.local.processes import send_signal
+from deploy.processes import send_signal
 from tests.cluster.group import Group, running_group
 from tests.frameworks.languages import command, prepare
 

@@ -13,7 +13,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from client.ports import free_ports
-from deploy.local.processes import PROC, command_line, identify, is_alive
+from deploy.processes import PROC, command_line, identify, is_alive
 from tests.support import timings
 from tests.support.waiting import wait_until
 

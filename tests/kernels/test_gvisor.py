@@ -51,5 +51,5 @@ def test_the_whole_life_of_a_drop_in(tmp_path):
 
 def test_each_sandbox_is_another_boot(tmp_path):
     """Pids and start times repeat there, so an old record would otherwise name the new processes."""
-    script = "from deploy.local.processes import boot_id; print(boot_id())"
+    script = "from deploy.processes import boot_id; print(boot_id())"
     assert in_sandbox(tmp_path, "-c", script) != in_sandbox(tmp_path, "-c", script)

@@ -18,10 +18,10 @@ import pytest
 import yaml
 
 from client.ports import free_ports
+from deploy.drop_in.preset import PRESET
 from deploy.helm import make_keys
 from deploy.helm.export import CHART, FILES, MANIFESTS, VALUES, HelmError, content, documents, render
-from deploy.local.drop_in import PRESET
-from deploy.local.shared_settings import by_key
+from deploy.spec.settings import by_key
 from manage.kubernetes.kustomization import Object, build
 from node.config.config import Config
 from node.version import GRAPEVINE_VERSION

@@ -10,9 +10,9 @@ import trio
 from client.ports import free_port
 from deploy.local.access.tls_files import ca_file
 from deploy.local.adoption import holder
-from deploy.local.plan import MEMCACHED, ClusterPlan
 from deploy.local.record import LAUNCHER_LOCK, read_record, write_record
 from deploy.local.spawn import grapevine_argv
+from deploy.spec.plan import MEMCACHED, ClusterPlan
 from manage.encryption import offered
 from manage.local_platform import LocalPlatform
 from manage.observed_group import ObservedGroup

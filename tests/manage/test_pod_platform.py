@@ -27,7 +27,7 @@ from client.topology import Address
 from deploy.kubernetes import retry
 from deploy.kubernetes.pod_size import bytes_of
 from deploy.kubernetes.service_account import ServiceAccount
-from deploy.local.plan import MEMCACHED
+from deploy.spec.plan import MEMCACHED
 from manage.backup import RESTORED, back_up, restore
 from manage.cli import StartupError
 from manage.kubernetes import pods as module

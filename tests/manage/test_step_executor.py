@@ -15,7 +15,7 @@ from client.ports import free_port
 from client.tls import present_tls
 from client.topology import Address
 from deploy.local.access.tls_files import ca_file
-from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.spec.plan import MEMCACHED, ClusterPlan
 from manage import steps
 from manage.encryption import offered
 from manage.observed_group import ObservedGroup, ObservedNode

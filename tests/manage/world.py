@@ -7,7 +7,7 @@ import itertools
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.spec.plan import MEMCACHED, ClusterPlan
 from manage.group_reconciler import GroupReconciler
 from manage.groups import plan_of
 from manage.maintenance import maintain

@@ -9,8 +9,8 @@ import trio
 
 from client.ports import free_ports
 from client.topology import Address
-from deploy.local.plan import ClusterPlan, sharing_settings
 from deploy.local.ports import check_ports
+from deploy.spec.plan import ClusterPlan, sharing_settings
 from gossip.topology import MemberView
 from node.config.config import Config, StartError
 from router.local_port import LocalPort

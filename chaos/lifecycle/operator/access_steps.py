@@ -23,8 +23,8 @@ from client.login import Login
 from client.ports import BUS_OFFSET
 from client.resp import Reply
 from client.tls import using_tls
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
+from deploy.processes import is_alive, send_signal
 
 ADMIN: Final = Login("admin", "root")
 ALL: Final = "~* &* +@all"

@@ -18,7 +18,7 @@ from client.login import Login, acting_as
 from client.ports import LOCAL_HOST
 from client.resp import ErrorReply, Reply
 from client.topology import Address
-from deploy.local.processes import PROC, ProcessKey, identify, is_alive, send_signal
+from deploy.processes import PROC, ProcessKey, identify, is_alive, send_signal
 from node.config.config_file import split_words
 
 REDIS: Final = "redis-server"

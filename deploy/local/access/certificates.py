@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
 from deploy.local.access.tls_files import member_file, tls_directory
-from deploy.local.plan import ClusterPlan
+from deploy.spec.plan import ClusterPlan
 from node.cluster.announcement import announced, reachable
 from node.config.config import Config
 from node.network.listeners import addresses_for_members, addresses_to_bind

@@ -6,7 +6,7 @@ import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from deploy.local.plan import PlanError
+from deploy.spec.plan import PlanError
 from node.config.tls_parameters import MEMBER_FILE, shown_as_client
 lazy from node.engine.sockets.tls import TlsContext, TlsStream  # loads the engine
 lazy from node.network.client_ports import listener_context  # loads the engine

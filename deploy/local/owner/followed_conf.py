@@ -8,26 +8,26 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from deploy.local.access.owner_tls import OwnerTls
-from deploy.local.access.users import default_in
-from deploy.local.drop_in import port_of_redis
+from deploy.drop_in.overrides import Overrides, Reset, read_overrides, write_overrides
+from deploy.drop_in.owner_tls import OwnerTls
+from deploy.drop_in.preset import port_of_redis
 from deploy.local.member_states import decided_settings
-from deploy.local.owner.edits import default_of, describe_changes, follow_edits, overriding_keys
-from deploy.local.owner.hiding import Stored, hiding_warnings
-from deploy.local.owner.overrides import Overrides, Reset, read_overrides, write_overrides
-from deploy.local.plan import ClusterKind
-from deploy.local.proxy_port import refuse_other_layout
-from deploy.local.shared_settings import by_key, canonical, key_of, settings_of
-from deploy.local.wanted_cluster import ANY_PORT, UpOptions
-from deploy.operations.stopping import saves_at_stop
+from deploy.local.stopping import saves_at_stop
+from deploy.spec.edits import default_of, describe_changes, follow_edits, overriding_keys
+from deploy.spec.hiding import Stored, hiding_warnings
+from deploy.spec.plan import ClusterKind
+from deploy.spec.proxy_port import refuse_other_layout
+from deploy.spec.settings import by_key, canonical, key_of, settings_of
+from deploy.spec.shape import ANY_PORT, UpOptions
+from deploy.spec.users import default_in
 from node.config.config import Config, ConfigError
 from node.config.redis_paths import with_absolute_paths
 from node.config.security_parameters import SENT_BY_PROXIES, rename_pairs
 from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record, write_conf_record
 
 if TYPE_CHECKING:
-    from deploy.local.plan import ClusterPlan
     from deploy.local.record import ClusterRecord
+    from deploy.spec.plan import ClusterPlan
 
 _PORTS: Final = ("port", "tls-port")
 

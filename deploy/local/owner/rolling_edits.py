@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from deploy.local.access.users import default_in
-from deploy.local.owner.edits import follow_edits
+from deploy.drop_in.overrides import mark_lasting
 from deploy.local.owner.followed_conf import read_lines, recorded_lines
-from deploy.local.owner.hiding import RUNNING, hiding_warnings
-from deploy.local.owner.overrides import mark_lasting
-from deploy.local.plan import ClusterPlan
-from deploy.local.shared_settings import by_key, key_of, settings_of
+from deploy.spec.edits import follow_edits
+from deploy.spec.hiding import RUNNING, hiding_warnings
+from deploy.spec.plan import ClusterPlan
+from deploy.spec.settings import by_key, key_of, settings_of
+from deploy.spec.users import default_in
 from node.config.config import Config
 from router.conf_record import ConfRecord, read_conf_record, write_conf_record
 

@@ -13,9 +13,9 @@ from redis.retry import Retry
 from bench.harness.cgroups import entering
 from chaos.launching import PING, ServerProcess, answers
 from client.ports import free_ports
-from deploy.local.processes import is_alive, send_signal
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
+from deploy.processes import is_alive, send_signal
 from tests.cluster.local import kill_leftovers
 from tests.support.container import anonymous_bytes
 from tests.support.oracle import RedisServer

@@ -6,9 +6,9 @@ import trio
 from client.call import call
 from client.ports import free_ports
 from client.topology import Address
+from deploy.activity.monitor import read_monitor
 from deploy.activity.polls import KeySample, poll
 from deploy.activity.rates import activity_between
-from deploy.operations.monitor import read_monitor
 from node.recorders.closed_clients import KEPT
 from tests.support.oracle import NodeServer
 

@@ -13,8 +13,8 @@ from deploy.apply.cluster_file import read_cluster_file
 from deploy.apply.conversion import drop_options, file_text
 from deploy.apply.host_files import files_without_secrets, host_folders, write_hosts, write_targets
 from deploy.cli import main
-from deploy.local.plan import PlanError
 from deploy.machines.setup_directory import read_layout
+from deploy.spec.plan import PlanError
 from gossip.shape import Shape
 from node.config.config import Config
 from tests.support.certificates import Authority

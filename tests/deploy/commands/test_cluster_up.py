@@ -13,9 +13,9 @@ import redis
 
 from chaos.launching import AttachedProcess
 from client.ports import free_ports
-from deploy.local.processes import PROC, ProcessKey, identify, is_alive, send_signal
 from deploy.local.record import ClusterRecord, read_record
 from deploy.local.spawn import grapevine_argv
+from deploy.processes import PROC, ProcessKey, identify, is_alive, send_signal
 from tests.cluster.local import LocalCluster, grapevine, kill_leftovers, running_cluster
 from tests.support.waiting import wait_until
 

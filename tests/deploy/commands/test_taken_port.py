@@ -8,8 +8,8 @@ import trio
 from redis import Redis
 
 from deploy.local.adoption import Adopted
-from deploy.local.processes import send_signal
 from deploy.local.record import existing_record
+from deploy.processes import send_signal
 from tests.deploy.commands.shell import Shell
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]

@@ -8,11 +8,11 @@ import pytest
 
 from client.ports import BUS_OFFSET, COUNT, FIRST, free_ports
 from client.topology import EndpointPorts
-from deploy.local.plan import ClusterPlan, PlanError
 from deploy.local.ports import PortTaken, check_ports, choose_router_port
 from deploy.local.record import ClusterRecord, write_record
-from deploy.local.shared_settings import by_key
-from deploy.local.wanted_cluster import NO_ROUTER, UpOptions, find_router_port, resolve, with_free_ports
+from deploy.spec.plan import ClusterPlan, PlanError
+from deploy.spec.settings import by_key
+from deploy.spec.shape import NO_ROUTER, UpOptions, find_router_port, resolve, with_free_ports
 from tests.cluster.local import grapevine
 
 HERE = Path("/somewhere")
@@ -125,7 +125,7 @@ def test_port_0_keeps_clear_of_a_named_port(given, port, monkeypatch) -> None:
         start = next(starts)
         return range(start, start + count)
 
-    monkeypatch.setattr("deploy.local.wanted_cluster.reserve_ports", reserve_ports)
+    monkeypatch.setattr("deploy.spec.shape.reserve_ports", reserve_ports)
     ports = ports_of_any_port(given(port))
     ports.remove(port)
     assert all(FIRST <= each < FIRST + 100 for each in ports)

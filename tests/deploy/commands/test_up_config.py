@@ -8,7 +8,7 @@ import redis
 from client.login import MEMBER_USER
 from client.ports import free_ports
 from deploy.cli import main
-from deploy.local.shared_settings import settings_of
+from deploy.spec.settings import settings_of
 from node.acl.rules import password_digest
 from node.config.config import Config
 from tests.cluster.local import grapevine
@@ -19,7 +19,7 @@ def test_up_applies_a_config_file_to_all_processes(
 ) -> None:
     seen = []
     monkeypatch.setattr(
-        "deploy.operations.starting.up",
+        "deploy.launch.run.up",
         lambda requested, _screen, detach: seen.append(requested.settings) or 0,
     )
     file = tmp_path / "redis.conf"

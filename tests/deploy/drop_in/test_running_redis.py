@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from client.ports import free_port
+from deploy import processes
 from deploy.drop_in import running_redis
 from deploy.drop_in.running_redis import is_redis_running
-from deploy.local import processes
 from node.config.config import Config
 from node.persistence.redis_files import RedisFiles
 from tests.support.in_process import start_node, start_scripted

@@ -12,11 +12,11 @@ from client.errors import Failed
 from client.ports import free_port
 from deploy.drop_in import survey
 from deploy.drop_in.former_data import put_back
+from deploy.drop_in.preset import preset_beside
 from deploy.drop_in.takeover import Takeover
-from deploy.local.drop_in import preset_beside
 from deploy.local.life import Stage
 from deploy.local.record import ClusterRecord, read_record, write_record
-from deploy.local.wanted_cluster import UpOptions
+from deploy.spec.shape import UpOptions
 from node.config.config import Config, StartError
 from node.persistence.after_drop_in import LABEL_FIELD, check_after_drop_in
 from node.persistence.redis_files import RedisFiles, digest_of, folder_digest

@@ -11,8 +11,8 @@ import trio
 
 from client.ports import free_ports
 from deploy.local.adoption import Adopted, find_running, holder
-from deploy.local.processes import ProcessKey, identify, is_alive, send_signal
 from deploy.local.record import ClusterRecord, read_record
+from deploy.processes import ProcessKey, identify, is_alive, send_signal
 from gossip.state import StateDirectory
 from tests.cluster.local import LocalCluster, grapevine, process, running_cluster
 from tests.support.waiting import wait_until

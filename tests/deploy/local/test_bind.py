@@ -1,6 +1,6 @@
 import pytest
 
-from deploy.local.access.bind import with_loopback
+from deploy.local.bind import with_loopback
 
 
 @pytest.mark.parametrize("bind", ["", "127.0.0.1 -::1", "* -::*", "0.0.0.0", "10.0.0.2 -127.0.0.1"])

@@ -11,7 +11,7 @@ from deploy.local import orderly_stop, service_manager
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent, Stage
 from deploy.local.refused_stop import NOT_SAVED
-from deploy.operations.stopping import Unsaved
+from deploy.local.stopping import Unsaved
 from node.lifecycle.supervisor import READY
 
 

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from deploy.local.drop_in import PRESET, preset_beside
-from deploy.local.owner.edits import by_key, describe_changes, follow_edits, overriding_keys
-from deploy.local.owner.hiding import Stored, hiding_warnings
+from deploy.drop_in.preset import PRESET, preset_beside
+from deploy.spec.edits import by_key, describe_changes, follow_edits, overriding_keys
+from deploy.spec.hiding import Stored, hiding_warnings
 from node.acl.rules import Account, CommandCatalogue
 from router.conf_record import ConfRecord
 from tests.support.seeds import seeds

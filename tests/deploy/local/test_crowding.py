@@ -9,7 +9,7 @@ import trio
 
 from deploy.local.access.password import own_config
 from deploy.local.crowding import crowded_settings, until_caught_up, usable_cores
-from deploy.local.plan import SHARDS_MAX, ClusterPlan
+from deploy.spec.plan import SHARDS_MAX, ClusterPlan
 from node.cluster.gossip_config import gossip_config
 from node.config.config import Config
 

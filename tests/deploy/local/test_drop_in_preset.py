@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from client.topology import EndpointPorts
-from deploy.local.drop_in import PRESET, port_of_redis, with_preset
-from deploy.local.plan import PlanError
-from deploy.local.shared_settings import by_key
-from deploy.local.wanted_cluster import UpOptions, resolve
+from deploy.drop_in.preset import PRESET, port_of_redis, with_preset
+from deploy.spec.plan import PlanError
+from deploy.spec.settings import by_key
+from deploy.spec.shape import UpOptions, resolve
 from node.config.config import Config
 from tests.cluster.local import grapevine
 

@@ -7,9 +7,9 @@ import pytest
 from client.topology import EndpointPorts
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.hints import hints_of
-from deploy.local.plan import ENDPOINT_PARAMETERS, PlanError, node_arguments
-from deploy.local.shared_settings import by_key
-from deploy.local.wanted_cluster import UpOptions, resolve
+from deploy.spec.plan import ENDPOINT_PARAMETERS, PlanError, node_arguments
+from deploy.spec.settings import by_key
+from deploy.spec.shape import UpOptions, resolve
 
 
 @pytest.mark.parametrize("port", [0, 23456])

@@ -9,7 +9,7 @@ import pytest
 from client.inspection.node_view import NodeView
 from client.topology import Address, NodeLine, SlotRange
 from deploy.local.formation import IDLE_MS, REFUSING_MS, RESEND_MS, Command, Formation
-from deploy.local.plan import ClusterPlan
+from deploy.spec.plan import ClusterPlan
 
 PLAN = ClusterPlan(2, 1, 7000, 6379, Path("/somewhere"))
 PORTS = (7000, 7001, 7002, 7003)

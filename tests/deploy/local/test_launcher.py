@@ -22,10 +22,10 @@ from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.life import Stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import set_aside
-from deploy.local.plan import ClusterPlan, ProcessPlan
 from deploy.local.process_command import process_words
-from deploy.local.processes import identify, is_alive, send_signal
 from deploy.local.record import ClusterRecord, read_record
+from deploy.processes import identify, is_alive, send_signal
+from deploy.spec.plan import ClusterPlan, ProcessPlan
 from node.server import build_parser, load_config
 from tests.support.waiting import until
 

@@ -3,16 +3,16 @@
 import pytest
 
 from client.login import MEMBER_USER
-from deploy.local.access.bus_key import bus_key_file, make_bus_key
-from deploy.local.access.member_login import (
+from deploy.local.access.password import own_config, shared_config
+from deploy.local.bus_key import bus_key_file, make_bus_key
+from deploy.spec.member_login import (
     changes_beside_login,
     keeping_login,
     locks_members_out,
     with_member_login,
 )
-from deploy.local.access.password import own_config, shared_config
-from deploy.local.plan import ClusterPlan
-from deploy.local.shared_settings import by_key
+from deploy.spec.plan import ClusterPlan
+from deploy.spec.settings import by_key
 
 OWN = (f"masteruser={MEMBER_USER}", "masterauth=own")
 OF_REDIS = ("masteruser=repl", "masterauth=x")

@@ -11,8 +11,8 @@ import pytest
 from client.errors import Failed
 from client.ports import free_ports
 from deploy.local.orders import order
-from deploy.local.processes import send_signal
 from deploy.local.record import existing_record
+from deploy.processes import send_signal
 from node.lifecycle.launcher_link import PACKET_BYTES, LauncherLink
 from tests.cluster.local import kill_leftovers
 from tests.cluster.two_versions import NEW, OLD, needs_release

@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from deploy.local.own_ports import own_ports_for, with_routers
-from deploy.local.plan import PlanError, node_arguments
 from deploy.local.record import ClusterRecord, read_record, write_record
+from deploy.spec.own_ports import own_ports_for, with_routers
+from deploy.spec.plan import PlanError, node_arguments
 
 ONE = ClusterRecord(1, 1, 7000, 6379, settings=("http-port=8000", "unixsocket=/run/cache"))
 THREE = replace(ONE, own_ports=(6400, 6401, 6402))

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from deploy.drop_in.owner_tls import OwnerTls
 from deploy.local.access.certificates import make_authority
-from deploy.local.access.owner_tls import OwnerTls
 from deploy.local.access.tls_files import DropInTls, ca_file, read_drop_in_tls, write_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server, check_lines, check_shared_certificate
-from deploy.local.plan import PlanError
 from deploy.local.record import ClusterRecord
-from deploy.local.wanted_cluster import UpOptions
+from deploy.spec.plan import PlanError
+from deploy.spec.shape import UpOptions
 from node.config.config import Config
 from tests.support.certificates import Authority
 

@@ -1,4 +1,4 @@
-"""deploy/local/plan.py: ports, slots and command lines of a local cluster."""
+"""deploy/spec/plan.py: ports, slots and command lines of a local cluster."""
 
 from dataclasses import replace
 from itertools import pairwise
@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from client.topology import EndpointPorts
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.hints import hints_of
-from deploy.local.plan import ClusterPlan, PlanError, describe_data, node_arguments
 from deploy.local.ports import PortTaken, check_ports
+from deploy.spec.plan import ClusterPlan, PlanError, describe_data, node_arguments
 from gossip.slots import SLOT_COUNT
 
 HERE = Path("/somewhere")

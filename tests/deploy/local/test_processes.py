@@ -1,4 +1,4 @@
-"""deploy/local/processes.py: a process is its pid and its start; nobody else is ever signalled."""
+"""deploy/processes.py: a process is its pid and its start; nobody else is ever signalled."""
 
 import os
 import signal
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from deploy.local.processes import command_line, identify, is_alive, send_signal
+from deploy.processes import command_line, identify, is_alive, send_signal
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def test_a_process_is_alive_whichever_side_sees_only_processes_in_proc(
     (tmp_path / str(idler.pid)).symlink_to(f"/proc/{idler.pid}")
 
     with monkeypatch.context() as restricted:
-        restricted.setattr("deploy.local.processes.PROC", tmp_path)
+        restricted.setattr("deploy.processes.PROC", tmp_path)
         without = identify(idler.pid)
         assert is_alive(with_boot_id)
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from deploy.local.processes import ProcessKey, identify
 from deploy.local.record import ClusterRecord, DirectoryLock, RecordError, Started, read_record, write_record
+from deploy.processes import ProcessKey, identify
 
 KEY = ProcessKey(4711, 99, "boot")
 

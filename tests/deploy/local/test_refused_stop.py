@@ -2,7 +2,7 @@
 
 import pytest
 
-from deploy.operations.stopping import needs_snapshot
+from deploy.local.stopping import needs_snapshot
 from node.lifecycle.stop_mark import is_stopping, mark_stopping
 
 

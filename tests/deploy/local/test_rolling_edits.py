@@ -1,9 +1,9 @@
 """What a rolling restart records of a drop-in's redis.conf."""
 
-from deploy.local.owner.rewrite import write_settings
+from deploy.drop_in.rewrite import write_settings
 from deploy.local.owner.rolling_edits import RollingEdits
-from deploy.local.plan import ClusterPlan
-from deploy.local.shared_settings import by_key
+from deploy.spec.plan import ClusterPlan
+from deploy.spec.settings import by_key
 from router.conf_record import ConfRecord, read_conf_record, write_conf_record
 
 

@@ -7,8 +7,8 @@ import redis
 
 from client.ports import free_ports
 from deploy.local.access.secret_settings import SECRETS_FILE, move_secrets_to_file
-from deploy.local.processes import command_line
 from deploy.local.record import read_record
+from deploy.processes import command_line
 from node.config.parameter_kinds import Only
 from node.config.redis_conf import BY_ANY_NAME
 from node.server import build_parser, load_config

@@ -3,8 +3,8 @@
 import pytest
 
 from deploy.local.encryption_key import encryption_key, make_encryption_key
-from deploy.local.plan import ClusterPlan
 from deploy.local.seed import choose_seed
+from deploy.spec.plan import ClusterPlan
 from gossip.former_members import LEAP
 from gossip.saved_state import SavedState
 from gossip.state import STATE_FILE, StateDirectory

@@ -2,8 +2,8 @@
 
 import pytest
 
-from deploy.local.access.user_edits import EditsAtStart, UserEdits
-from deploy.local.plan import ClusterPlan
+from deploy.local.user_edits import EditsAtStart, UserEdits
+from deploy.spec.plan import ClusterPlan
 
 
 @pytest.mark.parametrize("line", ["requirepass=", "user=bob on >", "user=default on >"])

@@ -9,8 +9,8 @@ import pytest
 
 from deploy.cli import main
 from deploy.local.access import certificates
-from deploy.local.plan import ClusterPlan
-from deploy.machines.certificates import foreign_notes
+from deploy.local.access.own_certificate import foreign_notes
+from deploy.spec.plan import ClusterPlan
 from node.config.config import Config
 
 ETC, CA = Path("cluster/containers"), Path("cluster/tls/ca.crt")

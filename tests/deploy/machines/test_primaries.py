@@ -4,7 +4,7 @@ from collections import Counter
 from itertools import product
 from random import Random
 
-from deploy.machines.primaries import spread
+from deploy.operations.primaries import spread
 from tests.support.seeds import seeds
 
 

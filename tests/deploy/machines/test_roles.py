@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from deploy.machines.roles import first_roles, next_trade
+from deploy.operations.roles import first_roles, next_trade
 from gossip.shape import Shape
 from gossip.slots import SLOT_COUNT
 from node.slots.shape_planner import PlannedNode, next_step

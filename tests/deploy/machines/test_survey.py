@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from client.topology import Address
-from deploy.machines.primaries import failovers_to_drain
 from deploy.machines.survey import _names_of, divide
+from deploy.operations.primaries import failovers_to_drain
 from tests.support.views import node_views
 
 # Two primaries, and their replicas.

@@ -2,8 +2,8 @@
 
 import pytest
 
+from deploy.launch.disk_space import space_for_saves
 from deploy.local.disk import bytes_in
-from deploy.operations.disk_space import space_for_saves
 
 
 @pytest.mark.parametrize("order", ["old first second", "first old second", "first second old"])

@@ -5,8 +5,8 @@ from itertools import product
 
 import pytest
 
+from deploy.launch.footprint import Footprint
 from deploy.local.forking import Forking
-from deploy.operations.footprint import Footprint
 from deploy.operations.restart_memory import Situation
 from node.version import GRAPEVINE_VERSION
 

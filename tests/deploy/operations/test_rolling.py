@@ -8,8 +8,8 @@ import trio
 
 from client.errors import Failed, Obstacle, Reason
 from client.topology import Address
+from deploy.local.stopping import is_last_copy
 from deploy.operations import rolling
-from deploy.operations.stopping import is_last_copy
 from tests.support.views import node_views
 
 ADDRESSES = [Address("127.0.0.1", port) for port in range(7000, 7004)]

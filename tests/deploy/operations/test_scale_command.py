@@ -14,12 +14,12 @@ from client.topology import Address
 from deploy.cli import main
 from deploy.local.access.certificates import make_certificates
 from deploy.local.node_directory import clear_directory
-from deploy.local.plan import ClusterPlan
-from deploy.local.processes import identify
 from deploy.local.record import ClusterRecord, read_record, write_record
 from deploy.local.reshaping import shape_of
 from deploy.operations.scale_local import _Scaling, ports_for_new_nodes, resize, scaling_alone
 from deploy.operations.scale_memcached import _announce_nodes
+from deploy.processes import identify
+from deploy.spec.plan import ClusterPlan
 from gossip.shape import Shape
 from node.lifecycle.stop_mark import is_stopping
 from tests.cluster.local import grapevine, running_cluster

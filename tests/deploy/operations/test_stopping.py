@@ -1,4 +1,4 @@
-"""The answers of deploy/operations/stopping.py agree with what a node does when it is stopped."""
+"""The answers of deploy/local/stopping.py agree with what a node does when it is stopped."""
 
 import threading
 
@@ -10,7 +10,7 @@ from client.login import Login, acting_as
 from client.topology import Address
 from deploy.local.last_save import LastSave
 from deploy.local.record import existing_record
-from deploy.operations.stopping import SaveProgress, Unsaved, find_unsaved, finds_data_again, stop_again
+from deploy.local.stopping import SaveProgress, Unsaved, find_unsaved, finds_data_again, stop_again
 from node.snapshots.disk import FreshFile
 from tests.cluster.local import running_cluster
 from tests.support.in_process import call, start_node

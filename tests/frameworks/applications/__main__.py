@@ -22,7 +22,7 @@ from typing import Final
 from redis import Redis
 
 from chaos.launching import grapevine
-from deploy.local.processes import identify
+from deploy.processes import identify
 from tests.frameworks.applications import outage, spring
 from tests.frameworks.applications.application import Application, Disconnected
 from tests.frameworks.applications.gitea import Gitea

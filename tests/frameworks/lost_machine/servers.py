@@ -15,7 +15,7 @@ from chaos.launching import COMMAND_S, READY_S, ServerFailed, run_command
 from client.call import call_ok, promote
 from client.ports import LOCAL_HOST
 from client.topology import Address, parse_info
-from deploy.local.drop_in import preset_beside
+from deploy.drop_in.preset import preset_beside
 from tests.frameworks.lost_machine.roles import Entrance
 
 NODE_PORT: Final = 7000

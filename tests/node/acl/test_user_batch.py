@@ -6,8 +6,8 @@ from unittest.mock import MagicMock
 import pytest
 import trio
 
-from deploy.local.access.user_edits import UserEdits
-from deploy.local.plan import ClusterPlan
+from deploy.local.user_edits import UserEdits
+from deploy.spec.plan import ClusterPlan
 from gossip.register import ChangeRefused, NoMajority
 from node.acl.rules import RuleError
 from tests.node.acl.parts import Member, valid_passwords

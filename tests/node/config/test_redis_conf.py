@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from deploy.local.shared_settings import settings_of
+from deploy.spec.settings import settings_of
 from node.acl.users import Users
 from node.config.config import Config, ConfigError, SetError
 from node.config.module_parameters import MODULE_PARAMETERS

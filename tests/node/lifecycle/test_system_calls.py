@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import grapevine
-from deploy.local.processes import pidfd_of
+from deploy.processes import pidfd_of
 from node.lifecycle.system_calls import memfd_create, pidfd_open, pidfd_send_signal
 
 # Python leaves these out if the headers of its build machine lack them.

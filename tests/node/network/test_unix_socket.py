@@ -10,7 +10,7 @@ import pytest
 import redis
 import trio
 
-from deploy.local.plan import ClusterPlan, node_arguments
+from deploy.spec.plan import ClusterPlan, node_arguments
 from node.config.config import Config, StartError
 from node.network.unix_socket import listening_at_path
 from node.server import Node

@@ -5,7 +5,7 @@ import shutil
 import pytest
 import trio
 
-from deploy.operations.stopping import finds_data_again
+from deploy.local.stopping import finds_data_again
 from node.persistence.loading import LoadError
 from node.persistence.log_loading import scan_increments
 from node.snapshots.disk import Files

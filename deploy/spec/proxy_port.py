@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.ports import LOCAL_HOST, can_bind, claim_port, reserve_ports
-from deploy.local.plan import PROXY_PORT, ClusterKind, PlanError
 from deploy.local.ports import ports_of
-from deploy.local.shared_settings import by_key, key_of
+from deploy.spec.plan import PROXY_PORT, ClusterKind, PlanError
+from deploy.spec.settings import by_key, key_of
 
 if TYPE_CHECKING:
     from deploy.local.record import ClusterRecord

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
-from client.settings import settings_at
+from client.settings import own_parameters, settings_at
 from client.text import many
 from client.units import size
 from deploy.backups.backup_files import SnapshotFile, files_with
@@ -19,12 +19,11 @@ from deploy.backups.decoding import read_aux
 from deploy.local.disk import bytes_in, free_bytes_at
 from deploy.local.encryption_key import key_file_in_use
 from deploy.local.kept_copies import describe_kept
-from deploy.operations.rolling import own_parameters
-from deploy.operations.stopping import needs_snapshot
+from deploy.local.stopping import needs_snapshot
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
-    from deploy.local.plan import ClusterPlan, ProcessPlan
+    from deploy.spec.plan import ClusterPlan, ProcessPlan
     from node.config.config import Config
 
 GROWTH_MAX: Final = 4  # beyond that, the last snapshot is no sample of the data

@@ -10,8 +10,10 @@ from typing import Final
 from client.ports import BUS_OFFSET, LOCAL_HOST, is_free, reserve_ports
 from client.topology import EndpointPorts
 from deploy.local.access.tls_files import ca_file
-from deploy.local.endpoint_ports import NOWHERE, choose_endpoints
-from deploy.local.plan import (
+from deploy.local.ports import ROUTER_PORT, PortTaken, choose_router_port, has_running_router
+from deploy.local.record import ClusterRecord
+from deploy.spec.endpoint_ports import NOWHERE, choose_endpoints
+from deploy.spec.plan import (
     ENDPOINT_PARAMETERS,
     MEMCACHED,
     PORT_MAX,
@@ -20,9 +22,7 @@ from deploy.local.plan import (
     PlanError,
     refuse_own_to_each,
 )
-from deploy.local.ports import ROUTER_PORT, PortTaken, choose_router_port, has_running_router
-from deploy.local.record import ClusterRecord
-from deploy.local.shared_settings import by_key, with_changes
+from deploy.spec.settings import by_key, with_changes
 from node.config.s3_url import Location
 
 SHARDS: Final = 3

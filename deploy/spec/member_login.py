@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 from client.login import MEMBER_USER, Login
 from deploy.local.access.password import shared_config
 from deploy.local.member_states import any_state_shows, decided_in, decided_users
-from deploy.local.plan import ClusterKind, ClusterPlan
-from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
+from deploy.spec.plan import ClusterKind, ClusterPlan
+from deploy.spec.settings import DEFAULT_USER, USER, by_key, key_of
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from node.acl.member_login import password_rule
 from node.acl.user_lines import with_hashes

@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING
 from client.errors import Failed
 from client.inspection.node_view import observe_all
 from client.settings import settings_at, values_at
-from deploy.local.access.user_edits import record_rewrite
-from deploy.local.access.users import config_of_members, users_at, users_in
+from deploy.drop_in.overrides import mark_lasting
 from deploy.local.own_members import own_views
-from deploy.local.owner.edits import belongs_in_file
-from deploy.local.owner.overrides import mark_lasting
-from deploy.local.shared_settings import USER, by_key, key_of, settings_of
+from deploy.local.user_edits import record_rewrite
+from deploy.spec.edits import belongs_in_file
+from deploy.spec.settings import USER, by_key, key_of, settings_of
+from deploy.spec.users import config_of_members, users_at, users_in
 from node.config.config import REWRITE_MARK, Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile
 from router.conf_record import KEPT_BY_LAUNCHER, ConfRecord, read_conf_record, write_conf_record
 
 if TYPE_CHECKING:
-    from deploy.local.plan import ClusterPlan
+    from deploy.spec.plan import ClusterPlan
 
 
 async def rewrite_conf(plan: ClusterPlan) -> tuple[str, ...]:

@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.ports import BUS_OFFSET, LOCAL_HOST, claim_port, is_free
-from deploy.local.plan import (
+from deploy.local.ports import PortTaken, has_running_router, ports_of
+from deploy.spec.plan import (
     OWN_PORTS_OFFSET,
     PORT_MAX,
     ClusterPlan,
     PlanError,
     check_router_count,
 )
-from deploy.local.ports import PortTaken, has_running_router, ports_of
 
 if TYPE_CHECKING:
     from deploy.local.record import ClusterRecord

@@ -10,9 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from deploy.local.plan import MEMCACHED, PROXY_PORT, ClusterKind, PlanError
-from deploy.local.shared_settings import OF_DROP_IN, by_key, is_drop_in
-from deploy.local.wanted_cluster import NO_ROUTER, UpOptions
+from deploy.spec.plan import MEMCACHED, PROXY_PORT, ClusterKind, PlanError
+from deploy.spec.settings import OF_DROP_IN, by_key, is_drop_in
+from deploy.spec.shape import NO_ROUTER, UpOptions
 from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.config.redis_defaults import DEFAULTS
 

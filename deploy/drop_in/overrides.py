@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Final
 from client.call import call_ok
 from client.login import MEMBER_USER, WAY_BACK_PREFIX
 from client.settings import DECIDE_MS
-from deploy.local.access.users import config_of_members, configured_users, keeps_out, stored_users
 from deploy.local.companion import Companion
 from deploy.local.member_states import decided_settings
-from deploy.local.owner.edits import belongs_in_file
 from deploy.local.resizing import answering_port
-from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
+from deploy.spec.edits import belongs_in_file
+from deploy.spec.settings import DEFAULT_USER, USER, by_key, key_of
+from deploy.spec.users import config_of_members, configured_users, keeps_out, stored_users
 from gossip.state import replace_file
 from node.acl.users import DEFAULT
 from node.config.config_file import split_rules
@@ -29,7 +29,7 @@ from router.conf_record import read_conf_record
 
 if TYPE_CHECKING:
     from deploy.local.launched import Launched
-    from deploy.local.plan import ClusterPlan
+    from deploy.spec.plan import ClusterPlan
 
 OVERRIDES_FILE: Final = "overrides.json"
 FORMAT: Final = 1

@@ -9,7 +9,7 @@ from contextlib import suppress
 from client.ports import LOCAL_HOST
 from client.topology import is_loopback
 from deploy.local.member_states import has_remote_members
-from deploy.local.plan import ClusterKind, ClusterPlan
+from deploy.spec.plan import ClusterKind, ClusterPlan
 from node.config.config import Config
 
 

@@ -21,9 +21,8 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView
 from client.resp import ErrorReply
 from client.save_request import POLL_INTERVAL_S, save_now
-from client.settings import settings_at
+from client.settings import parameters, settings_at
 from client.topology import Address, BadView, parse_info
-from deploy.operations.rolling import parameters
 
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
 AT_SIGTERM: Final = "shutdown-on-sigterm"

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from client.ports import LOCAL_HOST, can_bind
 from client.tls import speak_tls
+from deploy.drop_in.preset import port_of_redis
 from deploy.local.access.tls_files import (
     DropInTls,
     ca_file,
@@ -21,11 +22,10 @@ from deploy.local.access.tls_files import (
     write_drop_in_tls,
 )
 from deploy.local.access.tls_lines import check_lines, check_shared_certificate
-from deploy.local.drop_in import port_of_redis
 from deploy.local.member_states import has_outside_members
-from deploy.local.plan import PlanError
 from deploy.local.ports import PortTaken, ports_of
-from deploy.local.wanted_cluster import ANY_PORT, UpOptions
+from deploy.spec.plan import PlanError
+from deploy.spec.shape import ANY_PORT, UpOptions
 from node.config.tls_parameters import MEMBER_FILE
 lazy from deploy.local.access.certificates import make_member_file  # slow
 

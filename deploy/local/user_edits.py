@@ -17,7 +17,11 @@ from client.login import WAY_BACK_PREFIX
 from client.resp import as_bytes
 from client.settings import DECIDE_MS
 from deploy.local.access.default_user import WantedPassword, has_other_password, require_password
-from deploy.local.access.users import (
+from deploy.local.companion import Companion
+from deploy.local.member_states import any_state_shows, decided_users
+from deploy.local.resizing import answering_port
+from deploy.spec.settings import DEFAULT_USER, USER, by_key
+from deploy.spec.users import (
     config_of_members,
     configured_lines,
     configured_users,
@@ -25,10 +29,6 @@ from deploy.local.access.users import (
     lines_in,
     users_at,
 )
-from deploy.local.companion import Companion
-from deploy.local.member_states import any_state_shows, decided_users
-from deploy.local.resizing import answering_port
-from deploy.local.shared_settings import DEFAULT_USER, USER, by_key
 from node.acl.rules import password_digest
 from node.acl.user_lines import lines_by_name
 from node.acl.users import DEFAULT
@@ -39,7 +39,7 @@ from router.conf_record import read_conf_record
 if TYPE_CHECKING:
     from client.topology import Address
     from deploy.local.launched import Launched
-    from deploy.local.plan import ClusterPlan
+    from deploy.spec.plan import ClusterPlan
     from gossip.saved_state import SavedState
 
 type Note = Callable[[str], None]

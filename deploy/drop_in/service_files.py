@@ -13,7 +13,7 @@ import trio
 from deploy.local.child import log_path
 from deploy.local.companion import Companion
 from deploy.local.logs import LogTail
-from deploy.local.processes import PROC, identify, is_alive
+from deploy.processes import PROC, identify, is_alive
 from node.lifecycle.daemon import pid_file
 from node.lifecycle.log_file import LogFileHandler
 from node.lifecycle.log_format import LEGACY
@@ -21,8 +21,8 @@ from node.lifecycle.log_format import LEGACY
 if TYPE_CHECKING:
     from client.inspection.cluster_view import Row
     from deploy.local.launched import Launched
-    from deploy.local.plan import ClusterPlan
     from deploy.local.report import Reporter
+    from deploy.spec.plan import ClusterPlan
     from router.conf_record import ConfRecord
 
 COPY_S: Final = 0.5  # between two looks at the processes' logs

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.login import MEMBER_USER
-from deploy.local.access.users import keeps_out
-from deploy.local.drop_in import PRESET
-from deploy.local.owner.hiding import RUNNING, Stored, hiding_changes
-from deploy.local.proxy_port import DATABASES_LIMIT
-from deploy.local.shared_settings import DEFAULT_USER, USER, by_key, key_of
+from deploy.drop_in.preset import PRESET
+from deploy.spec.hiding import RUNNING, Stored, hiding_changes
+from deploy.spec.proxy_port import DATABASES_LIMIT
+from deploy.spec.settings import DEFAULT_USER, USER, by_key, key_of
+from deploy.spec.users import keeps_out
 from node.config.redis_conf import BY_ANY_NAME
 from router.conf_record import ConfRecord
 

@@ -21,24 +21,26 @@ from client.errors import Failed
 from client.inspection.finding import Finding
 from client.inspection.node_view import observe_all
 from client.ports import LOCAL_HOST
-from client.text import many
+from client.text import many, some
 from client.topology import Address
-from deploy.advice.parameter_checks import RELEVANT, check_after_start, check_data_files, check_values
+from deploy.advice.parameter_checks import (
+    RELEVANT,
+    check_after_start,
+    check_data_files,
+    check_values,
+    overridden,
+)
 from deploy.backups.backup_files import BackupSource
 from deploy.backups.log_source import open_source
 from deploy.backups.restore import fill
 from deploy.container import find_container
 from deploy.drop_in.former_data import put_back
+from deploy.drop_in.preset import port_of_redis, with_preset
+from deploy.drop_in.service_files import service_files
 from deploy.drop_in.takeover import Takeover
-from deploy.local.access.bind import with_loopback
-from deploy.local.access.bus_key import make_bus_key
+from deploy.launch.disk_space import start_warnings
+from deploy.launch.start_memory import check_processes, why_data_is_short, why_no_replica
 from deploy.local.access.default_user import Unconfirmed, WantedPassword, password_hint, require_password
-from deploy.local.access.member_login import (
-    changes_beside_login,
-    keeping_login,
-    locks_members_out,
-    with_member_login,
-)
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.password import (
     empty_password_notice,
@@ -47,13 +49,12 @@ from deploy.local.access.password import (
     read_password,
 )
 from deploy.local.access.tls_files import ca_file, tls_directory
-from deploy.local.access.user_edits import EditsAtStart, UserEdits
-from deploy.local.access.users import with_one_aclfile
 from deploy.local.adoption import find_running
+from deploy.local.bind import with_loopback
+from deploy.local.bus_key import make_bus_key
 from deploy.local.child import Spawner
 from deploy.local.companion import Companion
 from deploy.local.detaching import run_detached
-from deploy.local.drop_in import port_of_redis, with_preset
 from deploy.local.encryption_key import key_file_in_use, make_encryption_key
 from deploy.local.first_start import forget_members, origin_of, set_states_aside, was_opened
 from deploy.local.fork_server import ForkServer
@@ -63,13 +64,8 @@ from deploy.local.launcher import Launcher, StartFailed
 from deploy.local.life import Stage
 from deploy.local.logs import LOG_BYTES_MAX
 from deploy.local.node_directory import clear_directory, has_data, set_aside
-from deploy.local.own_ports import with_free_own_ports, with_routers
 from deploy.local.owner.followed_conf import FollowedConf
-from deploy.local.owner.service_files import service_files
-from deploy.local.plan import ClusterKind, ClusterPlan, proxy_port_in
 from deploy.local.ports import ROUTER_PORT, check_ports, has_running_router
-from deploy.local.processes import ProcessKey, identify, is_alive
-from deploy.local.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
 from deploy.local.record import (
     ClusterRecord,
     DirectoryLock,
@@ -79,8 +75,19 @@ from deploy.local.record import (
 )
 from deploy.local.report import Reporter
 from deploy.local.service_manager import ServiceManager
-from deploy.local.shared_settings import USER, canonical, key_of, with_changes
-from deploy.local.wanted_cluster import (
+from deploy.local.user_edits import EditsAtStart, UserEdits
+from deploy.processes import ProcessKey, identify, is_alive
+from deploy.spec.member_login import (
+    changes_beside_login,
+    keeping_login,
+    locks_members_out,
+    with_member_login,
+)
+from deploy.spec.own_ports import with_free_own_ports, with_routers
+from deploy.spec.plan import ClusterKind, ClusterPlan, proxy_port_in
+from deploy.spec.proxy_port import refuse_other_layout, with_proxy_port, with_room_to_spread
+from deploy.spec.settings import USER, canonical, key_of, with_changes
+from deploy.spec.shape import (
     ANY_PORT,
     NO_ROUTER,
     UpOptions,
@@ -88,15 +95,12 @@ from deploy.local.wanted_cluster import (
     resolve,
     with_free_ports,
 )
-from deploy.operations.disk_space import start_warnings
-from deploy.operations.rolling import overridden
-from deploy.operations.start_memory import check_processes, why_data_is_short, why_no_replica
+from deploy.spec.users import with_one_aclfile
 from node.config.config import Config, ConfigError, StartError
 from node.lifecycle.restore_mark import is_restoring
 from node.network.listeners import addresses_for_members, addresses_to_bind
-from node.slots.shape_planner import some
 lazy from deploy.local.access.certificates import certify_cluster  # slow, and only for TLS
-lazy from deploy.machines.certificates import foreign_notes
+lazy from deploy.local.access.own_certificate import foreign_notes
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter

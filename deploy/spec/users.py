@@ -11,7 +11,7 @@ from client.errors import Failed
 from client.login import MEMBER_USER
 from deploy.local.access.password import password_settings, shared_config
 from deploy.local.member_states import from_readable_states, registers_in
-from deploy.local.shared_settings import USER, by_key, with_changes
+from deploy.spec.settings import USER, by_key, with_changes
 from gossip.topology import USER_PREFIX
 from node.acl.rules import Account, CommandCatalogue, RuleError
 from node.acl.user_lines import OF_SHARDS, lines_by_name, read_aclfile, read_users
@@ -21,7 +21,7 @@ lazy from node.commands import all_commands  # the whole engine, which few launc
 
 if TYPE_CHECKING:
     from client.topology import Address
-    from deploy.local.plan import ClusterPlan
+    from deploy.spec.plan import ClusterPlan
     from node.config.config import Config
 
 

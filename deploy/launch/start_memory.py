@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final
 from client.errors import Failed
 from deploy.backups.rehearsal import loaded_bytes
 from deploy.container import CODE_BYTES, PROCESS_BYTES, Container
-from deploy.local.processes import is_forked
-from deploy.operations.footprint import FORKED_BYTES, Footprint, harm, member_bytes
+from deploy.launch.footprint import FORKED_BYTES, Footprint, harm, member_bytes
+from deploy.processes import is_forked
 from node.databases import DATABASES_MAX
 from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import Decoder, SnapshotError
@@ -19,7 +19,7 @@ from node.memory.guests import ROOM_BYTES
 
 if TYPE_CHECKING:
     from deploy.backups.backup_files import BackupSource
-    from deploy.local.plan import ClusterPlan
+    from deploy.spec.plan import ClusterPlan
     from node.config.config import Config
 
 LAUNCHER_GROWTH_BYTES: Final = 12 << 20  # what the launcher will no longer share with the fork server

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from deploy.local.access.password import make_password
 from deploy.local.member_states import has_outside_members
-from deploy.local.plan import MEMCACHED, ClusterPlan
+from deploy.spec.plan import MEMCACHED, ClusterPlan
 from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER, SHARED_FILE
 from node.config.key_file import OWN_KEYS_FILE
 

@@ -37,7 +37,7 @@ from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.access.password import shared_config
-from deploy.local.shared_settings import by_key, is_drop_in, key_of
+from deploy.spec.settings import by_key, is_drop_in, key_of
 from gossip.slots import SLOT_COUNT
 from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.config.security_parameters import SENT_BY_PROXIES, Renames, rename_pairs

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from client.ports import LOCAL_HOST, can_bind
 from client.topology import EndpointPorts
-from deploy.local.plan import ENDPOINT_PARAMETERS, PORT_MAX, PlanError
-from deploy.local.shared_settings import by_key
+from deploy.spec.plan import ENDPOINT_PARAMETERS, PORT_MAX, PlanError
+from deploy.spec.settings import by_key
 
 if TYPE_CHECKING:
     from deploy.local.record import ClusterRecord

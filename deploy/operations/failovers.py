@@ -14,7 +14,7 @@ from client.inspection.member_health import is_left_out
 from client.inspection.node_view import NodeView, observe_all
 from client.slot_moves import Interrupted
 from client.topology import Address
-from deploy.machines.primaries import Failover, failovers_to_spread
+from deploy.operations.primaries import Failover, failovers_to_spread
 from deploy.operations.rolling import HEALTHY_S, POLL_S, LoadingWatch, is_loading
 
 if TYPE_CHECKING:
