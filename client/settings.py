@@ -81,7 +81,11 @@ async def configured_at(address: Address, names: Sequence[str]) -> dict[str, str
 
 def check_words(values: Mapping[str, str | None]) -> list[str]:
     """The arguments of GRAPEVINE CONFIG that ask a member about these settings. None stands for a reset."""
-    return ["CHECK", *(name if value is None else f"{name}={value}" for name, value in values.items())]
+    return ["CHECK", *_as_words(values)]
+
+
+def _as_words(values: Mapping[str, str | None]) -> list[str]:
+    return [name if value is None else f"{name}={value}" for name, value in values.items()]
 
 
 async def check_at(address: Address, values: Mapping[str, str | None]) -> bool:
@@ -105,6 +109,24 @@ async def set_in_cluster(members: Views, pairs: Sequence[tuple[str, str]]) -> li
 async def reset_in_cluster(members: Views, names: Sequence[str]) -> list[str]:
     """Like `set_in_cluster`, but every member returns to the value of its own configuration."""
     return _silent(await _cluster_config(members, "RESET", *names))
+
+
+def member_with_file(members: Views) -> Address | None:
+    """A member of a drop-in whose next start ends the changes that its file lacks; else None."""
+    views = [each for each in members.values() if isinstance(each, NodeView) and each.cluster]
+    if routers := [each for each in views if each.role == "router"]:
+        return next((each.address for each in routers if REDIS_CONF in each.info), None)
+    return next((each.address for each in views if each.number("grapevine_local_drop_in")), None)
+
+
+async def write_to_file(
+    address: Address, values: Mapping[str, str | None], users: Iterable[str] = ()
+) -> dict[str, str]:
+    """Has a `member_with_file` write these settings, or these users as they are now. None stands for a reset.
+
+    Returns the values that the cluster must set in place of resets. Raises Refused.
+    """
+    return await _config_at(address, "WRITE", *_as_words(values), *(f"user {name}" for name in users))
 
 
 async def keep_at_node(address: Address, verb: str, words: Sequence[str]) -> dict[str, str]:

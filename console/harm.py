@@ -15,7 +15,7 @@ from deploy.local.reshaping import foresee
 from deploy.operations.namespaces import check_quotas, read_definitions
 from deploy.operations.rebalancing import room_warning
 from deploy.operations.roles import planned_nodes
-from deploy.spec.settings import canonical
+from deploy.spec.settings import SharedSettings
 from node.config.namespace_definitions import parse_definition
 from node.config.parameter_kinds import BadValue
 
@@ -63,7 +63,7 @@ async def harm_of_command(words: Sequence[bytes], members: Views) -> str:
 
 
 async def _of_settings(settings: Sequence[str], members: Views) -> str:
-    values = canonical(settings)
+    values = SharedSettings(settings).parameters
     found = [*await check_parameters(members, values), *await unknown_users_in(members, values)]
     return warnings(filter(None, [*found, _unchecked(members)]))
 

@@ -124,7 +124,7 @@ def enter_directory(directory: Path, options: argparse.Namespace) -> Address:
 
     directory, login = directory.absolute(), present_login()
     try:
-        enter_own(directory, existing_record(directory).settings)
+        enter_own(existing_record(directory).plan(directory))
         if options.user:  # its password may be in the environment
             log_in_as(login)
         address = enter(options)

@@ -28,7 +28,6 @@ from deploy.local.spawn import grapevine_argv
 from deploy.operations.shutdown import down
 from deploy.processes import identify, send_signal
 from deploy.spec.plan import MEMCACHED, ClusterPlan
-from deploy.spec.settings import by_key
 from manage.certificate_authority import share_ca
 from manage.encryption import offer, offered, offered_settings, require, set_in_all
 from manage.groups import configuration
@@ -155,7 +154,7 @@ class LocalPlatform:
         replace_file(own_config(plan.directory), text.encode())
         await self.renew_token_keys(plan, config)
         record = read_record(plan.directory) if plan.engine == MEMCACHED else None
-        if record and by_key(record.settings).get("maxmemory") != config.parameters["maxmemory"]:
+        if record and record.settings.get("maxmemory") != config.parameters["maxmemory"]:
             await self.relaunch(plan)  # it would restart a node with the limit from its command line
 
     def token_file(self, plan: ClusterPlan) -> str:

@@ -531,11 +531,10 @@ class Node:
         siblings = self.users.siblings
         if siblings is not None and self.config.flag("router-hide-cluster"):
             self.persistence.stored.keeps_snapshot = bool(self.config.text("save"))
+            self.settings.applied.has_ended = siblings.ended_settings().covers
 
         with self.persistence.before_loading():
             self.settings.apply()
-            if siblings is not None and siblings.resumes_log():
-                self.config.set_many([("appendonly", "yes")])
 
     def _during_halt(self, nursery: trio.Nursery) -> None:
         """Keeps the lease while a long request is halted, and ends one that prevents a shutdown."""

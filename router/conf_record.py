@@ -1,4 +1,4 @@
-"""DIR/redis-conf.json: what a drop-in has last read from its owner's redis.conf.
+"""DIR/redis-conf.json: what a drop-in has last read from its redis.conf, or from the file in its directory.
 
 The launcher writes it, to tell a deleted line from a setting of --set. Routers read it for CONFIG and INFO.
 """
@@ -11,8 +11,8 @@ from typing import Final
 
 from gossip.state import replace_file
 from node.config.json_record import file_in, read_json_record, write_json_record
+from node.config.siblings import CONF_RECORD
 
-CONF_RECORD: Final = "redis-conf.json"
 FORMAT: Final = 1
 OF_THE_LAUNCHER: Final = ("pidfile", "logfile", "daemonize", "supervised")
 TLS_FILES: Final = (
@@ -34,7 +34,7 @@ class ConfRecord:
     Attributes:
         path: of the file; absolute.
         settings: the `name=value` that the file has given to all processes. The last of a name is the newest.
-        own: its ports, its `dir`, and the parameters OF_THE_LAUNCHER.
+        own: the ports, the `dir` and the parameters OF_THE_LAUNCHER of a redis.conf; else empty.
         rewritten: the cluster's settings that were written to it. They are due at the next start or restart.
         edited: further keys that are due then. Only an earlier version leaves any.
     """
@@ -46,14 +46,14 @@ class ConfRecord:
     edited: list[str] = field(default_factory=list)
 
 
-def read_conf_record(directory: Path) -> ConfRecord | None:
+def read_conf_record(directory: Path, name: str = CONF_RECORD) -> ConfRecord | None:
     """None if the cluster in `directory` follows no file. Raises Failed if the record cannot be read."""
-    return read_json_record(file_in(directory, CONF_RECORD), ConfRecord, FORMAT, "start again with --config")
+    return read_json_record(file_in(directory, name), ConfRecord, FORMAT, "start again with --config")
 
 
-def write_conf_record(directory: Path, record: ConfRecord | None) -> None:
+def write_conf_record(directory: Path, record: ConfRecord | None, name: str = CONF_RECORD) -> None:
     """None removes it. Raises OSError; the old record then stays."""
-    path = directory / CONF_RECORD
+    path = directory / name
     if record is None:
         path.unlink(missing_ok=True)
     else:

@@ -17,24 +17,31 @@ NODE = (
     *("lifecycle", "context.py", "removed.py", "kinds", "search", "search_hooks.py", "memcached"),
     *("monitoring", "commands", "apply_config.py", "server.py", "__main__.py"),
 )
+DEPLOY = (
+    *("spec", "local/access", "local", "advice", "backups", "drop_in", "launch", "activity", "following"),
+    *("operations", "machines", "apply", "kubernetes", "helm", "packaging"),
+)
 ORDER = (
     *("gossip", "node/__init__.py", "node/engine", "client"),
     *(f"node/{name}" for name in NODE),
-    *(
-        "engine_build",
-        "router",
-        "deploy",
-        "console",
-        "manage",
-        "deploy/access_options.py",
-        "chaos",
-        "bench",
-        "deploy/commands",
-    ),
+    *("engine_build", "router", "deploy"),
+    *(f"deploy/{name}" for name in DEPLOY),
+    *("console", "manage", "deploy/access_options.py", "chaos", "bench", "deploy/commands"),
 )
 # The entry point starts every program, and imports one only when it is used.
 DISPATCHERS = {Path("deploy/cli.py")}
-OPERATIONS = ("operations", "backups", "following", "machines", "apply", "advice", "activity")
+OPERATIONS = (
+    "spec",
+    "launch",
+    "drop_in",
+    "operations",
+    "backups",
+    "following",
+    "machines",
+    "apply",
+    "advice",
+    "activity",
+)
 PARSES_OR_PRINTS = re.compile(
     r"\bargparse\b|^ *(?:lazy )?(?:from|import) rich\b|(?<![\w.])(?:print|input)\(", re.MULTILINE
 )
@@ -61,6 +68,11 @@ def test_no_folder_imports_one_above_it() -> None:
     assert len(pairs) > 1_000
     assert [folder for folder in ORDER if not (ROOT / folder).exists()] == []
     assert upward(pairs) == []
+
+
+def test_each_folder_of_deploy_has_a_place() -> None:
+    folders = {each.parent.name for each in ROOT.glob("deploy/*/*.py")}
+    assert folders == {name for name in (*DEPLOY, "commands") if "/" not in name}
 
 
 @pytest.mark.parametrize("folder", OPERATIONS)

@@ -17,7 +17,6 @@ from chaos.lifecycle.region import Region
 from client.login import Login
 from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import ca_file
-from deploy.spec.plan import proxy_port_in
 lazy from chaos.lifecycle.application.run import Application
 
 QUEUE_DATABASE: Final = DATABASES  # the first whole one
@@ -59,7 +58,7 @@ async def application(
     Raises:
         Failure: a promise to it is broken.
     """
-    port = proxy_port_in(region.record.settings)
+    port = region.record.proxy_port
     if harm is None or not port or not has_redis_py():
         yield
         return

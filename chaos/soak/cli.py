@@ -97,7 +97,7 @@ def main(argv: Sequence[str]) -> int:
 async def _soak(directory: Path, addresses: list[Address], options: argparse.Namespace) -> int:
     record = read_record(directory)
     assert record is not None
-    enter_own(directory, record.settings)
+    enter_own(record.plan(directory))
     duration_s = options.minutes * 60
     members, scraped = addresses[: NODES + 1], addresses[NODES + 1 :]
     load = SoakLoad(

@@ -26,7 +26,7 @@ from client.tls import present_tls
 from client.topology import Address, split_address
 from client.units import percent, size
 from deploy.advice.room import NodeSize
-from deploy.spec.settings import canonical
+from deploy.spec.settings import SharedSettings
 from node.config.security_parameters import read_network
 
 LARGE_SHARE: Final = 0.2  # of one shard's keys
@@ -220,9 +220,9 @@ async def _own_host(address: Address, member_hosts: Collection[str]) -> str:
     return ""
 
 
-async def overridden(address: Address, changes: Sequence[str]) -> list[str]:
-    """A sentence for each of these `name=value` that this member's cluster overrides. Raises Failed."""
-    if not (given := canonical(changes)):
+async def overridden(address: Address, changes: SharedSettings) -> list[str]:
+    """A sentence for each of these settings that this member's cluster overrides. Raises Failed."""
+    if not (given := changes.parameters):
         return []
     return [
         f"the cluster's setting of {name} overrides the new value, until you run grapevine config"

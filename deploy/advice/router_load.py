@@ -20,7 +20,6 @@ from client.units import percent
 from deploy.installed import CONTAINERS_MACHINE, INSTALLED
 from deploy.local.ports import cluster_directory
 from deploy.local.record import ClusterRecord, RecordError, read_record
-from deploy.spec.own_ports import router_count
 from deploy.spec.plan import ROUTERS_MAX
 
 BUSY: Final = 0.8  # of one core
@@ -100,7 +99,7 @@ def _how_to_add(busy: NodeView, routers: Sequence[NodeView]) -> str:
     if record := _record_in(directory):
         if record.routers > 1:
             return f"start a new cache with grapevine up --engine memcached --threads {record.routers + 1}"
-        count = router_count(record)  # with those that are down, and without those started by hand
+        count = record.router_count  # with those that are down, and without those started by hand
     if count >= ROUTERS_MAX:
         return f"start it on another machine, because {ROUTERS_MAX} can share a port at most"
 

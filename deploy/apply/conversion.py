@@ -21,7 +21,7 @@ from deploy.machines.layout import Layout
 from deploy.machines.member_config import APP_CONFIG
 from deploy.machines.setup_directory import LAYOUT_FILE, SHARED_FILE, read_layout
 from deploy.spec.plan import PlanError
-from deploy.spec.settings import by_key, is_drop_in
+from deploy.spec.settings import SharedSettings
 from gossip.shape import Shape
 from node.config.config import Config
 from node.config.config_file import replace_file
@@ -83,7 +83,7 @@ def file_text(directory: Path, layout: Layout, shape: Shape) -> str:
         "replicas": shape.replicas,
         "nodes": layout.nodes,
         "routers": layout.routers,
-        "drop-in": is_drop_in(shared.shared()),
+        "drop-in": SharedSettings(shared.shared()).hides_cluster,
         "port": layout.port,
         "router-port": layout.router_port,
         "app-port": layout.app_port if layout.app_hosts else None,
@@ -112,8 +112,9 @@ def _hosts(zones: Mapping[str, str]) -> list[str]:
 def _parameters(shared: Config, layout: Layout) -> dict[str, object]:
     """Those that differ from the defaults of a new cluster, which an older one may lack."""
     members = layout.members(dict.fromkeys(layout.hosts, ""))
-    defaults = by_key(default_settings(Config(), members, drop_in=is_drop_in(shared.shared())))
-    shown = {name: shared.show(name) for name in (*defaults, *sorted(shared.given))} | by_key(shared.shared())
+    given = SharedSettings(shared.shared())
+    defaults = SharedSettings(default_settings(Config(), members, drop_in=given.hides_cluster)).values
+    shown = {name: shared.show(name) for name in (*defaults, *sorted(shared.given))} | dict(given.values)
     values: dict[str, object] = {name: text for name, text in shown.items() if text != defaults.get(name)}
     return values | ({"user": shared.user_lines} if shared.user_lines else {})
 

@@ -25,6 +25,7 @@ from deploy.following.switch_checks import is_fenced, is_held
 from deploy.local.stopping import finds_data_again, is_last_copy
 from deploy.machines.survey import LOST, ROUTERS_DOWN, listed_members
 from deploy.operations.rolling import is_loading
+from deploy.spec.settings import SharedSettings
 from gossip.releases import release_conflict
 from gossip.shape import Shape
 from node.config.cluster_parameters import why_not_shared
@@ -184,7 +185,7 @@ async def _cluster_at(asked: NodeView, then: Config) -> Cluster:
 
 async def _overrides(file: ClusterFile, address: Address) -> list[str]:
     names = sorted(name for name in file.named if not why_not_shared(BY_ANY_NAME[name]))
-    return await overridden(address, [f"{name}={file.shared.show(name)}" for name in names])
+    return await overridden(address, SharedSettings(f"{name}={file.shared.show(name)}" for name in names))
 
 
 def _hidden_keys(file: ClusterFile, before: Config | None) -> Iterator[str]:

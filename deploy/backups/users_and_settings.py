@@ -13,10 +13,9 @@ from client.errors import Failed
 from client.inspection.discovery import members_at
 from client.login import present_login
 from client.resp import as_bytes
-from client.settings import as_dict, set_in_cluster
+from client.settings import as_dict, member_with_file, parameters, set_in_cluster, write_to_file
 from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.decoding import read_aux
-from deploy.operations.settings import directory_with_conf, write_to_conf
 from node.acl.foreign_rules import parse_acl_list
 from node.backups.cluster_state import ClusterState, without_passwords
 
@@ -76,12 +75,14 @@ def name_left_out(state: ClusterState, source: BackupSource, reporter: Reporter)
 
 
 async def check_users_last(address: Address, users: Mapping[str, str]) -> None:
-    """Raises Failed at a drop-in with a redis.conf, whose next start would drop these users."""
-    if users and await directory_with_conf(await members_at(address)):
+    """Raises Failed at a drop-in with an aclfile, whose next start would drop these users."""
+    if not users or member_with_file(await members_at(address)) is None:
+        return
+    if aclfile := (await parameters(address, "aclfile"))["aclfile"]:
         lines = "".join(f"\nuser {name} {rules}" for name, rules in sorted(users.items()))
         raise Failed(
-            "this drop-in takes its users from its redis.conf or aclfile, so nothing was changed. Leave"
-            f" --with-users out, put these lines there, and run grapevine restart --config FILE:{lines}"
+            f"this drop-in takes its users from {aclfile}, so nothing was changed. Leave --with-users out,"
+            f" put these lines there, and send ACL LOAD:{lines}"
         )
 
 
@@ -95,7 +96,7 @@ async def apply_state(address: Address, state: ClusterState, reporter: Reporter)
 
 
 async def _apply_users(address: Address, users: Mapping[str, str], reporter: Reporter) -> list[str]:
-    problems = []
+    problems, restored = [], []
     for name, rules in sorted(users.items()):
         if name == present_login().user:
             reporter.note(f"the user {name} stays as it is, because this command is logged in with it")
@@ -105,7 +106,14 @@ async def _apply_users(address: Address, users: Mapping[str, str], reporter: Rep
         except (Failed, NoAnswer) as error:
             problems.append(f"the user {name} ({error})")
         else:
+            restored.append(name)
             reporter.note(f"restored the user {name}")
+
+    try:
+        if restored and (drop_in := member_with_file(await members_at(address))):
+            await write_to_file(drop_in, {}, restored)
+    except Failed as error:
+        problems.append(f"the users' lines in the drop-in's file ({error}): send CONFIG REWRITE")
     return problems
 
 
@@ -122,8 +130,8 @@ async def _apply_settings(address: Address, settings: Mapping[str, str], reporte
     if not harmless:
         return problems
     try:
-        if directory := await directory_with_conf(members):
-            await write_to_conf(directory, harmless)
+        if drop_in := member_with_file(members):
+            await write_to_file(drop_in, harmless)
         notes = await set_in_cluster(members, list(harmless.items()))
     except Failed as error:
         return [*problems, f"the settings {', '.join(harmless)} ({error})"]

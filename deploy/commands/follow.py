@@ -22,7 +22,7 @@ from deploy.commands.backup_options import add_skip_types
 from deploy.commands.target import access_directory, named_member, target_of
 from deploy.following.bridge import bridge_in
 from deploy.following.side import Side
-from deploy.local.access.password import shared_config
+from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import ca_file, read_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server
 from deploy.local.interrupts import until_interrupted
@@ -175,7 +175,7 @@ def _other_side(options: argparse.Namespace, known: Sequence[str]) -> Side:
 
 def _ca_of(options: argparse.Namespace, directory: Path | None) -> str:
     if directory and not options.cacert and read_drop_in_tls(directory):
-        return ca_of_server(shared_config(directory, existing_record(directory).settings))
+        return ca_of_server(existing_record(directory).plan(directory).config)
     own = directory and ca_file(directory)
     return options.cacert or (str(own) if own and own.exists() else "")
 
@@ -186,7 +186,7 @@ def _bridge(place: Url | Path | None, cluster: Side, directory: Path | None) -> 
         return None if place is None else bridge_in(place)
     login = Login(place.user, place.password) if place.password else cluster.login
     if directory is not None and login.user == MEMBER_USER and not place.password:  # only its cluster has it
-        config = config_of_members(existing_record(directory).plan(directory))
+        config = config_of_members(existing_record(directory).plan(directory), read_password(directory))
         login = Login(password=config.text("requirepass"))
     shared = trusting(cluster.ca_file) if is_for_members(cluster.tls) else cluster.tls
     tls = (shared or trusting()) if place.tls else None

@@ -23,7 +23,6 @@ from deploy.operations.scale_local import scale, scaling_alone
 from deploy.operations.scale_memcached import scale_nodes
 from deploy.operations.scale_remote import want
 from deploy.operations.scale_routers import scale_routers, settle_routers
-from deploy.spec.plan import ClusterKind
 
 if TYPE_CHECKING:
     from deploy.commands.screen import Screen
@@ -112,7 +111,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     if options.auto:
         screen.asks = False
         return _autoscale(target, options, screen)
-    if existing_record(target).kind is ClusterKind.MEMCACHED:
+    if not existing_record(target).has_members:
         if replicas:
             screen.note("--replicas is ignored, because memcached nodes have none")
         with scaling_alone(target):

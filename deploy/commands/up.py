@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import shlex
 import sys
-from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -13,6 +12,18 @@ from typing import TYPE_CHECKING, Final
 from deploy.access_options import port
 from deploy.commands.backup_options import location
 from deploy.commands.common_options import DIRECTORY, BadOptions, whole_number
+
+# The launcher takes much longer to import than all that --help needs.
+lazy from client.errors import Failed
+lazy from client.topology import EndpointPorts
+lazy from deploy.drop_in.preset import PRESET
+lazy from deploy.drop_in.survey import marked_directory
+lazy from deploy.launch.read import read_given_file
+lazy from deploy.launch.run import up
+lazy from deploy.spec.options import GivenFile, UpOptions
+lazy from deploy.spec.settings import SharedSettings
+lazy from node.config.config import Config, ConfigError
+lazy from node.config.redis_defaults import differing_defaults
 
 if TYPE_CHECKING:
     from deploy.commands.plain_screen import PlainScreen
@@ -190,30 +201,30 @@ def _zones(text: str) -> tuple[str, ...]:
 
 
 def run(options: argparse.Namespace, screen: PlainScreen) -> int:
-    # The launcher takes much longer to import than all that --help needs.
-    from client.topology import EndpointPorts
-    from deploy.launch.run import up
-    from deploy.spec.settings import by_key, key_of
-    from deploy.spec.shape import UpOptions
-
     if options.dump_option:
         raise BadOptions(f"{options.dump_option} is gone: {NO_DUMP}", 2)
     if options.file and options.config:
         raise BadOptions(f"give one configuration file, not both {options.file} and {options.config}", 2)
-    options.config = options.config or options.file
-    said = _settings_in_file(options) if options.config else ()
-    options.directory = options.directory or _default_directory(options)
 
-    how = f"grapevine down --dir {shlex.quote(str(options.directory))}" if options.detach else "Ctrl-C"
+    mode = [f"router-mode={options.router_mode}"] if options.router_mode else []
+    typed = SharedSettings([*options.settings, *mode])
+    file = _read_file(path, typed, options) if (path := options.config or options.file) else None
+    directory: Path = options.directory or _default_directory(file, typed, is_drop_in=options.drop_in)
+
+    how = f"grapevine down --dir {shlex.quote(str(directory))}" if options.detach else "Ctrl-C"
     screen.farewell = f"stop it  {how}"
-    screen.directory = options.directory
+    screen.directory = directory
 
-    directory: Path = options.directory.absolute()
-    mode = (f"router-mode={options.router_mode}",) if options.router_mode else ()
-    typed = by_key([*options.settings, *mode])
     requested = UpOptions(
-        directory, options.shards, options.replicas, options.port, options.router_port,
-        settings=(*said, *options.settings, *mode), zones=options.zones, restart=not options.no_restart,
+        directory.absolute(),
+        shards=options.shards,
+        replicas=options.replicas,
+        port=options.port,
+        router_port=options.router_port,
+        settings=typed,
+        file=file,
+        zones=options.zones,
+        restart=not options.no_restart,
         log_bytes_max=options.log_bytes_max,
         cluster_mode=None if options.cluster_mode is None else options.cluster_mode == "enabled",
         endpoints=EndpointPorts(options.primary_port, options.reader_port, options.sentinel_port),
@@ -228,38 +239,28 @@ def run(options: argparse.Namespace, screen: PlainScreen) -> int:
         host=options.host,
         fork=options.fork,
         drop_in=options.drop_in,
-        config_file=options.config,
-        file_settings=tuple(each for each in said if key_of(each) not in typed),
         dry_run=options.dry_run,
-    )  # fmt: skip
+    )
     return up(requested, screen, detach=options.detach)
 
 
-def _default_directory(options: argparse.Namespace) -> Path:
+def _default_directory(file: GivenFile | None, typed: SharedSettings, *, is_drop_in: bool) -> Path:
     """The data of a drop-in follows from Redis's file alone, wherever the command runs."""
-    from client.errors import Failed
-    from deploy.drop_in.survey import marked_directory
-    from node.config.config import ConfigError
-
     marked = None
-    with suppress(Failed, ConfigError):  # the start reports it
-        marked = marked_directory(options.config, tuple(options.settings)) if options.drop_in else None
+    if is_drop_in:
+        with suppress(Failed, ConfigError):  # the start reports it
+            marked = marked_directory(Config.load(None, typed) if file is None else file.config)
     return DIRECTORY if marked is None or marked == DIRECTORY.resolve() else marked
 
 
-def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
+def _read_file(path: Path, typed: SharedSettings, options: argparse.Namespace) -> GivenFile:
     """Reads --config, and says where the cluster will differ from a Redis with that file."""
-    from deploy.drop_in.preset import PRESET
-    from deploy.spec.settings import settings_of
-    from node.config.config import Config, ConfigError
-    from node.config.redis_defaults import differing_defaults
-
     try:
-        config = Config.load(options.config, options.settings)
-        said = settings_of(config)
+        file = read_given_file(path, typed)
     except ConfigError as error:
         raise BadOptions(str(error)) from None
 
+    config = file.config
     for line in differing_defaults(config, PRESET if options.drop_in else ()):
         print(f"grapevine up: {line}", file=sys.stderr)
     for line in config.ignored():
@@ -268,8 +269,8 @@ def _settings_in_file(options: argparse.Namespace) -> Sequence[str]:
         print("grapevine up: daemonize is ignored: --detach runs in the background", file=sys.stderr)
     if not options.drop_in and (own := sorted(config.given & {"port", "dir"})):
         print(
-            f"grapevine up: {' and '.join(own)} in {options.config}: ignored, because each process has"
-            " its own; use --port and --dir, or --drop-in to replace a Redis",
+            f"grapevine up: {' and '.join(own)} in {path}: ignored, because each process has its own; use"
+            " --port and --dir, or --drop-in to replace a Redis",
             file=sys.stderr,
         )
-    return said
+    return file

@@ -59,7 +59,7 @@ def put_back(record: ClusterRecord, directory: Path) -> bool:
 
 def _data_of_nodes(plan: ClusterPlan) -> Iterator[Path]:
     for node in plan.nodes():
-        yield from data_paths(plan.process_directory(node), plan.values)
+        yield from data_paths(plan.process_directory(node), plan.settings.values)
 
 
 def _move(old: Path, new: Path) -> None:

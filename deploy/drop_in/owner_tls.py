@@ -6,70 +6,53 @@ Redis did. Only a cold start changes anything, because running processes must ke
 
 from __future__ import annotations
 
-import socket
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from client.ports import LOCAL_HOST, can_bind
-from client.tls import speak_tls
-from deploy.drop_in.preset import port_of_redis
-from deploy.local.access.tls_files import (
-    DropInTls,
-    ca_file,
-    member_file,
-    read_drop_in_tls,
-    write_drop_in_tls,
-)
-from deploy.local.access.tls_lines import check_lines, check_shared_certificate
-from deploy.local.member_states import has_outside_members
-from deploy.local.ports import PortTaken, ports_of
-from deploy.spec.plan import PlanError
-from deploy.spec.shape import ANY_PORT, UpOptions
+from deploy.drop_in.preset import PORTS, port_of_redis
+from deploy.local.access.tls_files import member_file
+from deploy.spec.facts import DropInTls, Facts
+from deploy.spec.options import ANY_PORT, UpOptions
+from deploy.spec.spec import Tls
 from node.config.tls_parameters import MEMBER_FILE
-lazy from deploy.local.access.certificates import make_member_file  # slow
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from deploy.local.record import ClusterRecord
     from node.config.config import Config
 
 
 class OwnerTls:
-    """The TLS of one start. Unless it is told to `follow` a file, an existing cluster stays as it is.
+    """Decides the TLS of one start, without I/O. Unless it is told to `follow` a file, that stays as it is.
 
     Attributes:
         notes: for the owner.
     """
 
-    def __init__(self, options: UpOptions, known: ClusterRecord | None, *, is_running: bool) -> None:
-        """Raises ConfigError."""
+    def __init__(self, facts: Facts) -> None:
         self.notes: list[str] = []
-        self._directory = options.directory
-        self._known = known
-        self._is_running = is_running
+        self._facts = facts
+        self._known = known = facts.known
 
-        self._before = read_drop_in_tls(self._directory)
+        self._before = facts.drop_in_tls
         self._wanted = None if known is None else self._before
-        self._had_tls = ca_file(self._directory).exists()
+        self._had_tls = facts.has_tls
         is_left_by_failed_start = known is None and self._before is not None
-        self._ends_tls = is_left_by_failed_start and not options.tls
+        self._ends_tls = is_left_by_failed_start and not facts.options.tls
 
-    # ---- deciding ----------------------------------------------------------------------------------------
+    def outcome(self, options: UpOptions) -> Tls:
+        """`options`: the result of `follow`, if that was called."""
+        return Tls(options.tls or (self._had_tls and not self._ends_tls), self._wanted)
 
-    def follow(self, options: UpOptions, config: Config, last: Mapping[str, str] | None) -> UpOptions:
-        """Completes the options of `up` from the file. Raises PlanError.
-
-        Args:
-            config: the file and the settings of --set.
-            last: the ports that the last start has read in this file; None if it has not read it.
-        """
-        if self._known is not None and self._is_running:
+    def follow(self, options: UpOptions) -> UpOptions:
+        """Completes the options from the redis.conf, if they name one. Raises PlanError."""
+        if options.file is None:
+            return options
+        if self._facts.running:
             names_plain_port = self._before and options.router_port == self._before.plain_port
             return replace(options, router_port=None) if names_plain_port and options.router_port else options
 
-        edited = {name for name in ("port", "tls-port") if last and last[name] != config.show(name)}
+        config, last_file = options.file.config, self._facts.file.last
+        last = last_file.own if last_file is not None and last_file.own else None
+        edited = {name for name in PORTS if last and last[name] != config.show(name)}
         if not config.integer("tls-port"):
             is_left_over = self._before is not None and last is not None and not config.text("tls-cert-file")
             if "tls-port" in edited or is_left_over:
@@ -98,7 +81,7 @@ class OwnerTls:
 
         had_tls_cluster = self._known is not None and self._had_tls and self._before is None
         if had_tls_cluster and "tls-cluster" not in config.given:  # MIGRATE must not lose its TLS
-            options = replace(options, settings=(*options.settings, "tls-cluster=yes"))
+            options = replace(options, settings=options.settings.then("tls-cluster=yes"))
         return replace(options, tls=True)
 
     def _follow_removal(self, options: UpOptions, config: Config) -> None:
@@ -154,7 +137,7 @@ class OwnerTls:
         has_member_file = config.text(MEMBER_FILE) or (self._before and self._before.has_member_file)
         if self._known is None or not self._had_tls or has_member_file:
             return False
-        return has_outside_members(self._known.plan(self._directory))
+        return self._facts.decided.has_outside_members
 
     def _note_changes(self, config: Config, plain_port: int) -> None:
         assert self._wanted is not None
@@ -169,7 +152,7 @@ class OwnerTls:
                 )
             return
 
-        was_set = any(each.startswith("tls-auth-clients=") for each in self._known.settings)
+        was_set = self._known.settings.has("tls-auth-clients")
         if self._before is None and not was_set and "tls-auth-clients" not in config.given:
             self.notes.append(
                 "warning: TLS clients now need a certificate, as in Redis. To admit them without one, write"
@@ -178,7 +161,7 @@ class OwnerTls:
 
         if not self._wanted.has_member_file:
             self._wanted = replace(self._wanted, plain_port=0)
-            file = member_file(self._directory)
+            file = member_file(self._known.directory)
             self.notes.append(
                 "warning: members were joined by hand, so all members go on trusting tls-ca-cert-file, and no"
                 f" plain port opens. To end that, give them a copy of {file} as {MEMBER_FILE}, and start with"
@@ -186,54 +169,3 @@ class OwnerTls:
             )
         elif plain_port and not (self._before and self._before.plain_port):
             self.notes.append(f"warning: port {plain_port} now serves without TLS; 'port 0' closes it")
-
-    def fitted(self, record: ClusterRecord) -> ClusterRecord:
-        """The record, without TLS for memcached clients if no certificate is left."""
-        return replace(record, memcached_tls=False) if self._ends_tls else record
-
-    def check(self, record: ClusterRecord, config: Config) -> None:
-        """Raises PlanError or PortTaken for what would fail the start. `config`: the cluster's settings."""
-        if self._wanted is None or self._is_running:
-            return
-
-        check_lines(config)
-        port = self._wanted.plain_port
-        if not self._wanted.members_use(self._directory, config):
-            check_shared_certificate(config, member_file(self._directory))
-            if port and not config.flag("tls-cluster"):
-                raise PlanError(f"without a {MEMBER_FILE}, write 'tls-cluster yes' or 'port 0'")
-
-        remedy = "write another port into redis.conf, or 'port 0' for TLS only"
-        if port in ports_of(record.plan(self._directory)):
-            raise PlanError(f"port {port}: the cluster needs it for something else; {remedy}")
-        if port and not can_bind(port, socket.SOCK_STREAM, record.host or LOCAL_HOST):
-            raise PortTaken(f"port {port}, for clients without TLS, is taken: free it, or {remedy}")
-
-    # ---- the files ---------------------------------------------------------------------------------------
-
-    def save(self) -> None:
-        """Call it before the other certificates are generated. Raises OSError."""
-        if self._is_running:
-            return
-
-        if self._wanted is not None:
-            make_member_file(self._directory)
-        if self._ends_tls and self._had_tls:
-            ca_file(self._directory).replace(self._unused_ca)
-            speak_tls(None)
-        if self._wanted != self._before:
-            write_drop_in_tls(self._directory, self._wanted)
-
-    def take_back(self) -> None:
-        """After a failed start. Raises OSError."""
-        if self._wanted != self._before:
-            write_drop_in_tls(self._directory, self._before)
-        if self._ends_tls and self._had_tls:
-            if not ca_file(self._directory).exists():  # the start may have failed before `save`
-                self._unused_ca.replace(ca_file(self._directory))
-        elif self._wanted is not None and not self._had_tls:
-            ca_file(self._directory).unlink(missing_ok=True)
-
-    @property
-    def _unused_ca(self) -> Path:
-        return ca_file(self._directory).with_suffix(".unused")

@@ -10,7 +10,6 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, observe_all
 from client.tls import present_tls
 from client.topology import Address, is_loopback
-from deploy.local.access.password import shared_config
 from deploy.local.access.tls_files import read_drop_in_tls, speak_as_in
 from deploy.local.ports import cluster_directory
 from deploy.local.record import existing_record
@@ -32,7 +31,7 @@ def past_plain_port(address: Address, directory: Path | None) -> Address:
             return address
 
         record = existing_record(directory)
-        speak_as_in(directory, shared_config(directory, record.settings))
+        speak_as_in(directory, record.plan(directory).config)
     except Failed, ConfigError, OSError, ValueError:
         return address
     return Address(address.host, record.router_port)

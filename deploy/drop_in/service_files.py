@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from client.inspection.cluster_view import Row
     from deploy.local.launched import Launched
     from deploy.local.report import Reporter
+    from deploy.spec.facts import FollowedFile
     from deploy.spec.plan import ClusterPlan
-    from router.conf_record import ConfRecord
 
 COPY_S: Final = 0.5  # between two looks at the processes' logs
 
@@ -80,10 +80,10 @@ class SharedLog(Companion):
 
 @contextmanager
 def service_files(
-    record: ConfRecord | None, plan: ClusterPlan, reporter: Reporter
+    file: FollowedFile | None, plan: ClusterPlan, reporter: Reporter
 ) -> Iterator[SharedLog | None]:
     """Keeps both files during the block. One that cannot be written gets a warning, as it may be Redis's."""
-    own = {} if record is None else record.own
+    own = {} if file is None else file.own
     with ExitStack() as stack:
         if own.get("pidfile"):
             path = Path(own["dir"], own["pidfile"])

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -25,24 +26,23 @@ from deploy.local.life import Stage
 from deploy.local.member_states import has_lost_members, read_state
 from deploy.local.node_directory import has_data
 from deploy.local.record import read_record
-from deploy.spec.plan import ClusterKind, PlanError
-from deploy.spec.settings import key_of
+from deploy.spec.plan import PlanError
+from deploy.spec.settings import NO_SETTINGS
 from node.backups.saved_layout import NAMES_FIELD, OWN_NAMES
 from node.config.config import Config
 from node.persistence.redis_files import MANIFEST_SUFFIX, RedisFiles, digest_of, has_own_folder, is_manifest
-from router.conf_record import read_conf_record
 
 if TYPE_CHECKING:
     from deploy.local.record import ClusterRecord
+    from deploy.spec.facts import Facts
     from deploy.spec.plan import ClusterPlan
-    from deploy.spec.shape import UpOptions
 
 _NAMING: Final = ("dbfilename", "appendonly", "appenddirname", "appendfilename")
 
 
-def marked_directory(config_file: Path | None, settings: tuple[str, ...]) -> Path | None:
+def marked_directory(config: Config) -> Path | None:
     """The directory of the drop-in that has taken over this Redis, if that cluster still exists."""
-    directory = RedisFiles.of(Config.load(config_file, settings)).marked_directory()
+    directory = RedisFiles.of(config).marked_directory()
     return directory if directory is not None and read_record(directory) is not None else None
 
 
@@ -60,13 +60,14 @@ class Survey:
         has_lost_members: the cluster must be formed anew.
     """
 
-    def __init__(self, options: UpOptions, known: ClusterRecord | None, origin: Stage) -> None:
-        self._options = options
+    def __init__(self, facts: Facts, known: ClusterRecord | None, origin: Stage) -> None:
+        self._facts = facts
+        self._options = options = facts.options
         self._known = known
         self._directory = directory = options.directory
         self._is_stopped = origin is Stage.STARTING
-        self._plan = None if known is None else known.plan(directory)
-        self.is_drop_in = options.drop_in if known is None else known.kind is ClusterKind.DROP_IN
+        self._plan = facts.known
+        self.is_drop_in = facts.hides_cluster
 
         self.older = read_older_dump(directory) if known is not None and self.is_drop_in else None
         self.imports = self._remembered()
@@ -135,17 +136,19 @@ class Survey:
         options = self._options
         if not self.is_drop_in:
             return None
-        if options.config_file is not None:
-            return Config.load(options.config_file, options.settings)
+        if options.file is not None:
+            return options.file.config
+        return self._config_without_file() if options.drop_in and not self._last_own else None
 
-        has_file = self._known is not None and read_conf_record(self._directory) is not None
-        return self._config_without_file() if options.drop_in and not has_file else None
+    @property
+    def _last_own(self) -> Mapping[str, str]:
+        """The ports of the redis.conf that an earlier start has read; empty without one."""
+        last = self._facts.file.last
+        return {} if last is None else last.own
 
     def _config_without_file(self) -> Config:
-        kept = () if self._known is None else self._known.settings
-        return Config.load(
-            None, [each for each in (*kept, *self._options.settings) if key_of(each) in _NAMING]
-        )
+        kept = NO_SETTINGS if self._known is None else self._known.settings
+        return Config.load(None, kept.then(*self._options.settings).only(_NAMING))
 
     def _find_redis(self) -> RedisFiles | None:
         if self._config is not None:
@@ -188,9 +191,9 @@ class Survey:
         if self._known is None:
             return False
 
-        settings = (*self._known.settings, *self._options.settings)
+        key_file = key_file_in_use(self._directory, self._facts.key_file)
         try:
-            head = read_head(SnapshotFile(dump, 0, files_with(key_file_in_use(self._directory, settings))))
+            head = read_head(SnapshotFile(dump, 0, files_with(key_file)))
         except Failed:
             return True
         return not head.other_count or head.aux.get(NAMES_FIELD) == OWN_NAMES
@@ -209,12 +212,11 @@ class Survey:
         if marked is not None and not self.files:  # its port proves nothing now: a router may have it
             return is_redis_running(redis, (), "" if config is None else config.text("requirepass"))
 
-        if config is not None and self._options.config_file is not None:
+        if config is not None and self._options.file is not None:
             ports = {config.integer("port"), config.integer("tls-port")}
             return is_redis_running(redis, ports - {0}, config.text("requirepass"))
 
-        conf = None if self._known is None else read_conf_record(self._directory)
-        ports = set() if conf is None else {int(conf.own["port"]), int(conf.own["tls-port"])}
+        ports = {int(self._last_own.get(name, 0)) for name in ("port", "tls-port")}
         return is_redis_running(redis, ports - {0}, "")
 
     # ---- markers -----------------------------------------------------------------------------------------
@@ -230,7 +232,7 @@ class Survey:
 
     def _former_marker(self, redis: RedisFiles) -> Path | None:
         last = self.imports.redis
-        if last is None or last.dir == redis.dir or self._options.config_file is None:
+        if last is None or last.dir == redis.dir or self._options.file is None:
             return None
         marked = last.marked_directory()
         return last.marker if marked is not None and self.is_ours(marked) else None
@@ -258,7 +260,7 @@ class Survey:
             return f"the nodes' files in {self._directory} are missing, but {dump} has their data", dump
 
         with_data = [
-            each.name for each in plan.nodes() if has_data(plan.process_directory(each), plan.values)
+            each.name for each in plan.nodes() if has_data(plan.process_directory(each), plan.settings.values)
         ]
         if self.has_lost_members and with_data:
             return (
@@ -274,7 +276,7 @@ def _lacks_shard(plan: ClusterPlan) -> bool:
     for node in plan.nodes():
         with suppress(Failed):  # the node reports a wrong key or a damaged state itself
             if (state := read_state(plan, node)) is not None and state.shard_id:
-                shards[state.shard_id] |= has_data(plan.process_directory(node), plan.values)
+                shards[state.shard_id] |= has_data(plan.process_directory(node), plan.settings.values)
     return not all(shards.values())
 
 

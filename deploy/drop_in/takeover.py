@@ -32,7 +32,7 @@ from deploy.drop_in.imports import Imports, write_imports
 from deploy.drop_in.older_dump import OWN_FOLDER, forget_older_dump
 from deploy.drop_in.survey import Survey
 from deploy.local.companion import Companion
-from deploy.local.encryption_key import key_file_in_use
+from deploy.local.encryption_key import key_file_of
 from deploy.local.kept_copies import prune
 from node.persistence.redis_files import RedisFiles, digest_of, is_manifest, reinstate, retire
 
@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from deploy.local.life import Stage
     from deploy.local.record import ClusterRecord
     from deploy.local.report import Reporter
+    from deploy.spec.facts import Facts
     from deploy.spec.plan import ClusterPlan
-    from deploy.spec.shape import UpOptions
     from node.config.config import Config
 
 RESTORED_MAX: Final = 20  # names in the record
@@ -62,10 +62,11 @@ class Takeover(Companion):
         source: the backup that replaces the data of an existing cluster, once `open` has read it.
     """
 
-    def __init__(self, options: UpOptions, known: ClusterRecord | None, origin: Stage) -> None:
+    def __init__(self, facts: Facts, known: ClusterRecord | None, origin: Stage) -> None:
         """Changes nothing. Raises Failed if the start is refused."""
+        options = facts.options
         self._directory = options.directory
-        self._survey = Survey(options, known, origin)
+        self._survey = Survey(facts, known, origin)
         self._found = self._survey.found()
         choice = decide(self._found)
         if isinstance(choice, Refusal):
@@ -107,15 +108,15 @@ class Takeover(Companion):
 
     # ---- before the processes start ----------------------------------------------------------------------
 
-    def open(self, plan: ClusterPlan, config: Config, reporter: Reporter, stack: ExitStack) -> None:
+    def open(self, plan: ClusterPlan, reporter: Reporter, stack: ExitStack) -> None:
         """Reads what replaces the data to its end, before anything changes. `stack` closes it."""
         # `before_clients` has each primary save, so the data is safe without a second copy.
-        self.defers_replicas = self._found.is_new and _is_content_with_snapshots(config)
+        self.defers_replicas = self._found.is_new and _is_content_with_snapshots(plan.config)
         if self._found.is_new or (load := self._choice.load) is None:
             return
 
         stack.enter_context(self._files)
-        key_file = key_file_in_use(self._directory, plan.settings)
+        key_file = key_file_of(plan)
         try:
             self.source = self._files.enter_context(open_source([load.path], None, reporter, key_file))
             for part in self.source.parts:
@@ -265,7 +266,7 @@ def _after[T](moves: dict[Path, Path], path: T) -> T | Path:
 
 async def _save_nodes(plan: ClusterPlan, *, only_missing: bool) -> None:
     """Also without `save` rules, because Redis's files go. A new cluster needs one file of each shard."""
-    name = plan.config().text("dbfilename")
+    name = plan.config.text("dbfilename")
     for node in plan.nodes() if name else ():
         directory = plan.process_directory(node)
         is_missing = node.primary and not (directory / name).exists()

@@ -17,7 +17,7 @@ from client.units import size
 from deploy.backups.backup_files import SnapshotFile, files_with
 from deploy.backups.decoding import read_aux
 from deploy.local.disk import bytes_in, free_bytes_at
-from deploy.local.encryption_key import key_file_in_use
+from deploy.local.encryption_key import key_file_of
 from deploy.local.kept_copies import describe_kept
 from deploy.local.stopping import needs_snapshot
 
@@ -48,7 +48,7 @@ class DiskNeed:
         )
 
 
-def start_warnings(plan: ClusterPlan, config: Config, loaded_bytes: int) -> list[str]:
+def start_warnings(plan: ClusterPlan, loaded_bytes: int) -> list[str]:
     """A warning for each disk that is too small. Each save writes its new file beside the old one.
 
     Args:
@@ -56,6 +56,7 @@ def start_warnings(plan: ClusterPlan, config: Config, loaded_bytes: int) -> list
     Raises:
         OSError: a directory cannot be read.
     """
+    config = plan.config
     if not (config.text("save") or config.flag("appendonly")):
         return []
 
@@ -153,7 +154,7 @@ async def _coming_saves(
 def _snapshot_bytes(plan: ClusterPlan, path: Path, view: NodeView) -> int:
     """The last snapshot tells how well the data compresses, and the node how much it has grown since."""
     then_bytes = 0
-    files = files_with(key_file_in_use(plan.directory, plan.settings))
+    files = files_with(key_file_of(plan))
     with suppress(Failed, OSError):  # without a readable one, the memory decides
         then_bytes = int(read_aux(SnapshotFile(path, 0, files)).get(b"used-mem", 0))
 

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
-from deploy.backups.rehearsal import loaded_bytes
 from deploy.container import CODE_BYTES, PROCESS_BYTES, Container
 from deploy.launch.footprint import FORKED_BYTES, Footprint, harm, member_bytes
 from deploy.processes import is_forked
@@ -18,7 +17,7 @@ from node.engine.data.rdb import Decoder, SnapshotError
 from node.memory.guests import ROOM_BYTES
 
 if TYPE_CHECKING:
-    from deploy.backups.backup_files import BackupSource
+    from deploy.spec.facts import Backup
     from deploy.spec.plan import ClusterPlan
     from node.config.config import Config
 
@@ -45,11 +44,9 @@ def check_processes(container: Container, count: int, *, has_run: bool) -> None:
         )
 
 
-def why_no_replica(
-    container: Container, plan: ClusterPlan, config: Config, source: BackupSource | None
-) -> str:
-    """The note for a new drop-in whose replicas do not fit; '' if they do. Blocks while it reads `source`."""
-    maxmemory = config.integer("maxmemory")
+def why_no_replica(container: Container, plan: ClusterPlan, backup: Backup | None) -> str:
+    """The note for a new drop-in whose replicas do not fit; '' if they do. Blocks while it reads `backup`."""
+    maxmemory = plan.config.integer("maxmemory")
     # After an upgrade, the processes are not forked.
     processes_bytes = container.used_bytes + len(list(plan.processes())) * PROCESS_BYTES + CODE_BYTES
 
@@ -63,10 +60,8 @@ def why_no_replica(
     data_bytes = DATA_BYTES_MIN
     if 0 < maxmemory < container.limit_bytes:
         data_bytes = maxmemory * plan.shards
-    elif source is not None and fits(data_bytes):
-        file_bytes = sum(part.size_bytes for part in source.parts)
-        if not fits(GROWTH_MAX * file_bytes):
-            data_bytes = loaded_bytes(source) * 9 // 8  # the first write must not be refused
+    elif backup is not None and fits(data_bytes) and not fits(GROWTH_MAX * backup.file_bytes):
+        data_bytes = backup.loaded_bytes() * 9 // 8  # the first write must not be refused
 
     if fits(data_bytes):
         return ""
@@ -77,16 +72,15 @@ def why_no_replica(
     )
 
 
-def why_data_is_short(
-    container: Container, plan: ClusterPlan, config: Config, source: BackupSource | None
-) -> str:
-    """The warning for a start whose data does not fit; '' if it does. Blocks while it reads `source`.
+def why_data_is_short(container: Container, plan: ClusterPlan, backup: Backup | None) -> str:
+    """The warning for a start whose data does not fit; '' if it does. Blocks while it reads `backup`.
 
     It is no refusal: the figures are estimates, and a full cluster still serves reads.
 
     Args:
-        source: what a new cluster takes over; None for the nodes' own files.
+        backup: what a new cluster takes over; None for the nodes' own files.
     """
+    config = plan.config
     count, maxmemory = len(list(plan.processes())), config.integer("maxmemory")
     other_bytes = container.used_bytes + LAUNCHER_GROWTH_BYTES + member_bytes(count, count)
     other_bytes -= WAITER_BYTES if is_forked(os.getpid()) else 0
@@ -95,13 +89,13 @@ def why_data_is_short(
         node_bytes = min(copy_bytes // plan.shards, maxmemory or copy_bytes)
         return Footprint((node_bytes,) * plan.node_count, other_bytes, maxmemory > 0)
 
-    if source is None:
+    if backup is None:
         saved = tuple(_saved_bytes(plan.process_directory(each), config) for each in plan.nodes())
         wanted = Footprint(saved, other_bytes, maxmemory > 0)
     else:
-        wanted = holding(GROWTH_MAX * sum(part.size_bytes for part in source.parts))
+        wanted = holding(GROWTH_MAX * backup.file_bytes)
         if not wanted.fits(container.limit_bytes):
-            wanted = holding(loaded_bytes(source))
+            wanted = holding(backup.loaded_bytes())
 
     if not any(wanted.data_bytes) or wanted.fits(container.limit_bytes):
         return ""

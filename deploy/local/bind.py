@@ -9,7 +9,7 @@ from contextlib import suppress
 from client.ports import LOCAL_HOST
 from client.topology import is_loopback
 from deploy.local.member_states import has_remote_members
-from deploy.spec.plan import ClusterKind, ClusterPlan
+from deploy.spec.plan import ClusterPlan
 from node.config.config import Config
 
 
@@ -36,7 +36,7 @@ def member_bind_of(plan: ClusterPlan, config: Config) -> str:
     if chosen := config.text("member-bind"):
         return with_loopback(chosen)
 
-    hides_members = plan.kind is ClusterKind.DROP_IN or plan.kind.is_memcached
+    hides_members = plan.hides_cluster or plan.is_memcached
     if not hides_members or _is_only_local(config.text("bind")):
         return ""
     return "" if has_remote_members(plan) else LOCAL_HOST

@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from deploy.local.access.password import make_password
-from deploy.local.member_states import has_outside_members
-from deploy.spec.plan import MEMCACHED, ClusterPlan
+from deploy.spec.plan import ClusterPlan
 from node.cluster.gossip_keys import CHOICE_FILE, PARAMETER, SHARED_FILE
 from node.config.key_file import OWN_KEYS_FILE
 
 if TYPE_CHECKING:
+    from deploy.spec.facts import Facts
     from node.config.config import Config
 
 
@@ -26,25 +26,25 @@ def uses_bus_key_file(plan: ClusterPlan, config: Config) -> bool:
     return PARAMETER not in config.given or any(plan.directory.glob(f"*/{OWN_KEYS_FILE}"))
 
 
-def make_bus_key(plan: ClusterPlan, config: Config, before: ClusterPlan | None) -> str:
+def make_bus_key(plan: ClusterPlan, facts: Facts) -> str:
     """Generates the key of a stopped cluster that has none. Returns a note, or ''.
 
-    Args:
-        before: the plan of its last start; None for a new cluster.
     Raises:
         OSError, ConfigError: a file cannot be used.
     """
     file = bus_key_file(plan.directory)
-    if plan.engine == MEMCACHED or file.exists() or _is_left_to_owner(plan, config):
+    if not plan.has_members or file.exists() or _is_left_to_owner(plan, plan.config):
         return ""
-    if before is not None and has_outside_members(before):
+    if facts.decided.has_outside_members:
         return (
             "warning: the cluster bus has no key, because the members outside this directory would lack it."
             f" When all run, give them one with grapevine seal --dir {plan.directory}"
         )
 
     make_password(file.parent, file.name)
-    return "" if before is None else f"the cluster bus gets a key. A member that joins by hand needs {file}"
+    return (
+        "" if facts.known is None else f"the cluster bus gets a key. A member that joins by hand needs {file}"
+    )
 
 
 def _is_left_to_owner(plan: ClusterPlan, config: Config) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -32,6 +33,11 @@ class Companion:
 
     async def run(self, cluster: Launched) -> None:
         """Runs from the first stage on, and is cancelled when the processes have ended."""
+
+    async def take_order(self, cluster: Launched, words: Sequence[str]) -> list[str] | None:
+        """A member's order: returns what to tell it, or None if it is for another. Failed refuses it."""
+        del cluster, words
+        return None
 
     async def after_nodes_end(self, cluster: Launched, last_save: LastSave) -> None:
         """The nodes' last files are written; a SHUTDOWN's sender waits. Skipped if no client could write.

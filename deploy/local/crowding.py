@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from deploy.processes import is_runnable
-from deploy.spec.plan import ClusterKind, ClusterPlan
+from deploy.spec.plan import ClusterPlan
 from gossip.config import GossipConfig
 from node.config.config import ConfigError
 
@@ -35,7 +35,7 @@ def usable_cores() -> int:
 def crowded_settings(plan: ClusterPlan, cores: int) -> list[str]:
     """The slower timings as `name=value`. Empty if the defaults suffice, or the user has set any of them."""
     factor = min(FACTOR_MAX, ceil((plan.node_count / (NODES_PER_CORE * cores)) ** GROWTH))
-    if factor == 1 or plan.kind is ClusterKind.MEMCACHED:
+    if factor == 1 or not plan.has_members:
         return []
 
     default = GossipConfig()
@@ -46,7 +46,7 @@ def crowded_settings(plan: ClusterPlan, cores: int) -> list[str]:
     }
 
     with suppress(ConfigError):  # the process reports it
-        if not plan.config().given.isdisjoint(timings_ms):
+        if not plan.config.given.isdisjoint(timings_ms):
             return []
     return [f"{name}={factor * value_ms}" for name, value_ms in timings_ms.items()]
 

@@ -6,10 +6,10 @@ To store it elsewhere, use --set encryption-key-file=FILE.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
-from deploy.local.access.password import make_password, shared_config
+from deploy.local.access.password import make_password
+from deploy.spec.plan import ClusterPlan
 
 
 def encryption_key(directory: Path) -> Path:
@@ -17,11 +17,15 @@ def encryption_key(directory: Path) -> Path:
     return directory / "encryption.key"
 
 
-def key_file_in_use(directory: Path, settings: Sequence[str]) -> str:
-    """The key file of the cluster's processes; '' if their files are plain. Raises ConfigError."""
+def key_file_in_use(directory: Path, chosen: str) -> str:
+    """The key file of the cluster's processes; '' if their files are plain. `chosen`: the parameter."""
     own = encryption_key(directory)
-    chosen = shared_config(directory, settings).text("encryption-key-file")
     return chosen or (str(own) if own.exists() else "")
+
+
+def key_file_of(plan: ClusterPlan) -> str:
+    """`key_file_in_use` for this plan. Raises ConfigError."""
+    return key_file_in_use(plan.directory, plan.config.text("encryption-key-file"))
 
 
 def make_encryption_key(directory: Path) -> None:

@@ -30,7 +30,7 @@ def origin_of(directory: Path, record: ClusterRecord | None) -> Stage:
     if find_running(plan, record):
         return Stage.ADOPTING
 
-    has_files = any(has_data(plan.process_directory(each), plan.values) for each in plan.nodes())
+    has_files = any(has_data(plan.process_directory(each), plan.settings.values) for each in plan.nodes())
     may_hold_writes = was_opened(plan) and (has_files or (directory / ANEW_FILE).exists())
     return Stage.STARTING if record.formed or may_hold_writes else Stage.CREATING
 

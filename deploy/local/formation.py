@@ -24,7 +24,7 @@ from typing import Final
 from client.inspection.member_health import is_left_out
 from client.inspection.node_view import NodeView
 from client.text import some
-from deploy.spec.plan import ClusterKind, ClusterPlan, ProcessPlan
+from deploy.spec.plan import ClusterPlan, ProcessPlan
 from gossip.slots import SLOT_COUNT
 
 # A command is not resent before its effect can be visible. A vote takes tens of milliseconds.
@@ -83,7 +83,7 @@ class Formation:
         silent = [each.name for each in plan.processes() if each.port not in views]
         if silent:
             return FormationStep((), f"{some(silent)} to answer")
-        if plan.kind is ClusterKind.MEMCACHED:  # memcached nodes are independent
+        if not plan.has_members:  # memcached nodes are independent
             return FormationStep((), "")
 
         if not self._assign and not all(views[each.port].removed for each in plan.nodes()):

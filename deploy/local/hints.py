@@ -6,12 +6,13 @@ import shlex
 from typing import TYPE_CHECKING
 
 from client.ports import LOCAL_HOST
-from deploy.local.access.client_options import ClientOptions
+from client.topology import Address, EndpointPorts
+from deploy.local.access.client_options import ClientOptions, at_host
 from deploy.local.access.password import password_file
 from deploy.local.access.tls_files import read_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server
 from deploy.local.memcached import memcached_hints, pymemcache
-from deploy.spec.plan import ClusterKind, ClusterPlan, at_host, endpoint_hints, sentinel_hint
+from deploy.spec.plan import ClusterPlan
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,7 +26,7 @@ def hints_of(plan: ClusterPlan, needs: ClientOptions) -> tuple[str, ...]:
 
 
 def _examples(plan: ClusterPlan, needs: ClientOptions) -> tuple[str, ...]:
-    if plan.kind is ClusterKind.MEMCACHED:
+    if not plan.has_members:
         return memcached_hints(plan)
     if plan.endpoints is not None and plan.plain:
         return endpoint_hints(
@@ -37,7 +38,7 @@ def _examples(plan: ClusterPlan, needs: ClientOptions) -> tuple[str, ...]:
 
 
 def _with_owners_tls(plan: ClusterPlan, needs: ClientOptions, plain_port: int) -> Iterator[str]:
-    config = plan.config()
+    config = plan.config
     if ca := ca_of_server(config):
         yield f"TLS      export SSL_CERT_FILE={shlex.quote(ca)}"
     yield from _of_cluster(plan, needs._replace(certificate=config.text("tls-auth-clients") == "yes"))
@@ -51,8 +52,8 @@ def _with_owners_tls(plan: ClusterPlan, needs: ClientOptions, plain_port: int) -
 
 
 def _of_sentinel_port(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
-    settings = plan.values
-    if plan.kind is ClusterKind.DROP_IN and (port := int(settings.get("sentinel-port", 0))):
+    settings = plan.settings
+    if plan.hides_cluster and (port := int(settings.get("sentinel-port", "0"))):
         yield sentinel_hint(
             plan.router_address(port), needs, settings.get("sentinel-master-name", "mymaster")
         )
@@ -78,3 +79,33 @@ def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
         yield f"Python   {needs.imports}from redis.cluster import RedisCluster; r = RedisCluster({options})"
         if plan.proxy_port:
             yield "for      caches and cluster clients. To replace one Redis: grapevine up --drop-in"
+
+
+def endpoint_hints(
+    endpoints: EndpointPorts, node: Address, needs: ClientOptions, host: str = LOCAL_HOST
+) -> tuple[str, ...]:
+    """Example commands that connect to a replication group.
+
+    `node`: the first node, for a group without a router. `host`: the router's.
+    """
+    hints = [f"shell    redis-cli {at_host(node.host)}-p {node.port}{needs.shell}"]
+    if endpoints.primary:
+        hints = [
+            f"shell    redis-cli {at_host(host)}-p {endpoints.primary}{needs.shell}",
+            f'Python   {needs.imports}import redis; r = redis.Redis(host="{host}", port={endpoints.primary}'
+            f"{needs.python})",
+        ]
+    if endpoints.reader:
+        hints[0] += f"   (reads only: {endpoints.reader})"
+    if endpoints.sentinel:
+        hints.append(sentinel_hint(Address(host, endpoints.sentinel), needs))
+    return tuple(hints)
+
+
+def sentinel_hint(address: Address, needs: ClientOptions, name: str = "mymaster") -> str:
+    """The line that follows the example for Python, for a Sentinel port with this master name."""
+    arguments = f'[("{address.host}", {address.port})]{needs.python}'
+    if needs.tls:
+        certificate = ', "ssl_certfile": "CLIENT.crt", "ssl_keyfile": "CLIENT.key"' * needs.certificate
+        arguments += f', sentinel_kwargs={{"ssl": True{certificate}}}'
+    return f'         or redis.Sentinel({arguments}).master_for("{name}")'

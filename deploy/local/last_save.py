@@ -16,8 +16,9 @@ from client.save_request import save_now
 from client.settings import parameters, settings_at
 from client.text import some
 from deploy.local.own_members import own_views
+from deploy.local.process_command import with_present_conf
 from deploy.local.stopping import Unsaved, find_unsaved, finds_data_again, saves_at_stop
-from deploy.spec.plan import ClusterKind, ClusterPlan, ProcessPlan
+from deploy.spec.plan import ClusterPlan, ProcessPlan
 from node.config.config import ConfigError
 
 ASK_MS: Final = 2_000  # timeout for reading the roles, and again for the parameters
@@ -67,9 +68,7 @@ class LastSave:
         if starts_from_log and "save" not in (shutdown or ()):
             dumps = {}
 
-        configured = plan.kind is not ClusterKind.MEMCACHED and (
-            then is None or saves_at_stop(then, shutdown)
-        )
+        configured = plan.has_members and (then is None or saves_at_stop(then, shutdown))
         keeps = dict.fromkeys(nodes, configured)
 
         async def ask_one(view: NodeView) -> None:
@@ -140,7 +139,7 @@ class LastSave:
 
     async def unsaved(self, process: ProcessPlan) -> Unsaved | None:
         """See `find_unsaved`."""
-        if process.kind == "router" or self.plan.kind is ClusterKind.MEMCACHED:
+        if process.kind == "router" or not self.plan.has_members:
             return None
         address = self.plan.address_of(process.port)
         is_orphan = process.port in self._orphans
@@ -163,7 +162,7 @@ class LastSave:
 
     def outlook(self) -> str:
         """What becomes of the data if every last save succeeds."""
-        if self.plan.kind is ClusterKind.MEMCACHED:
+        if not self.plan.has_members:
             return "the nodes start empty next time"
         if self._in_memory and "nosave" in (self.shutdown or ()):
             return "the changes since the last snapshot are discarded"
@@ -207,6 +206,6 @@ def _written_ns(path: Path) -> int | None:
 def _next_parameters(plan: ClusterPlan) -> dict[str, str] | None:
     """The parameters with which the nodes start next time; None if they cannot be read."""
     try:
-        return dict(plan.config().shown())
+        return with_present_conf(plan).config.shown()
     except ConfigError:
         return None

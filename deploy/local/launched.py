@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from deploy.local.child import Child
     from deploy.local.report import Reporter
     from deploy.spec.plan import ClusterPlan, Kind
+    from deploy.spec.settings import SharedSettings
 
 RECORD_RETRY_S: Final = 1
 RECORD_PAUSE_S: Final = 0.05  # one write for all processes that start together
@@ -81,7 +82,7 @@ class Launched:
         self.plan = replace(self.plan, **fields)
         self.set_record(replace(self.record, **fields))
 
-    def set_settings(self, settings: tuple[str, ...]) -> None:
+    def set_settings(self, settings: SharedSettings) -> None:
         """A client is told of this change, so the record does not wait."""
         self.change(settings=settings)
         with suppress(OSError):  # `keep_record` reports that, and tries again

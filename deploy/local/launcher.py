@@ -37,7 +37,6 @@ from deploy.local.seed import choose_seed
 from deploy.local.startup import Confirm, Startup
 from deploy.local.upkeep import keep_logs_short, watch_disk
 from deploy.processes import is_alive
-from deploy.spec.plan import ClusterKind
 
 _IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)  # by default, each would end the launcher
 
@@ -71,7 +70,7 @@ class Launcher:
         self._log_bytes_max = log_bytes_max
         self._companions = companions
         self._startup = Startup(cluster, spawner, companions, restored, confirm)
-        self._requests = OwnerRequests(cluster)
+        self._requests = OwnerRequests(cluster, companions)
         self._trouble = ""  # the message of an end that was not in order
 
     def run_as_process(self) -> None:
@@ -168,9 +167,7 @@ class Launcher:
 
     def _may_refuse(self) -> bool:
         has_clients = self._startup.has_admitted_clients and not self.cluster.failure
-        return (
-            has_clients and self.cluster.plan.kind is not ClusterKind.MEMCACHED and not self._requests.forcing
-        )
+        return has_clients and self.cluster.plan.has_members and not self._requests.forcing
 
     def _has_stop_ended(self, child: Child, stop: OrderlyStop) -> bool:
         """A process may have got its own SIGTERM. One that a scaling removes is left to that."""

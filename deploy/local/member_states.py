@@ -1,13 +1,14 @@
 """What the state files of a local cluster's processes say, before those start."""
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
 
 from client.errors import Failed
 from client.ports import BUS_OFFSET
 from client.topology import is_loopback
-from deploy.local.encryption_key import key_file_in_use
+from deploy.local.encryption_key import key_file_of
+from deploy.spec.facts import Decided
 from deploy.spec.plan import ClusterPlan, ProcessPlan
+from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.messages import Meta
 from gossip.saved_state import SavedState
 from gossip.settings_register import SETTINGS_REGISTER, Settings
@@ -20,14 +21,18 @@ from node.config.key_file import load_keyring
 from node.persistence.file_keys import FileKeys
 
 
-def read_state(plan: ClusterPlan, process: ProcessPlan) -> SavedState | None:
-    """None if the process has no state file. Raises Failed if that is unreadable."""
+def read_state(plan: ClusterPlan, process: ProcessPlan, key_file: str = "") -> SavedState | None:
+    """None if the process has no state file. Raises Failed if that is unreadable.
+
+    Args:
+        key_file: in place of the plan's.
+    """
     state_file = plan.process_directory(process) / STATE_FILE
     if not state_file.exists():
         return None
     try:
         content = state_file.read_bytes()
-        if key_file := key_file_in_use(plan.directory, plan.settings):
+        if key_file := key_file or key_file_of(plan):
             content = FileKeys(load_keyring("encryption-key-file", key_file)).open(content)
         return SavedState.from_plain(decode_state(content, str(state_file)))
     except (OSError, ValueError, StateError, ConfigError) as error:
@@ -43,39 +48,52 @@ def state_shows(plan: ClusterPlan, process: ProcessPlan, holds: Callable[[SavedS
         return True  # the node reports a wrong key or a damaged file itself
 
 
-def from_readable_states[T](plan: ClusterPlan, read: Callable[[SavedState], T]) -> Iterator[T]:
-    """What `read` finds in each state file. The node reports one that is damaged."""
+def read_decided(plan: ClusterPlan, key_file: str) -> Decided:
+    """What all state files say. The process reports one that is damaged."""
+    states, registers = [], []
+    is_incomplete = False
     for process in plan.processes():
-        with suppress(Failed, ValueError):
-            if (state := read_state(plan, process)) is not None:
-                yield read(state)
+        try:
+            if (state := read_state(plan, process, key_file)) is not None:
+                registers.append(registers_in(state))
+                states.append(state)
+        except Failed, ValueError:
+            is_incomplete = True
+
+    decided = list(map(decided_in, states))
+    known = (Settings.from_data(each.get(SETTINGS_REGISTER)) for each in decided)
+    settings = max([Settings(), *known], key=lambda each: each.revision)
+    sources = (FollowSetting.from_data(each.get(FOLLOW_REGISTER)) for each in decided)
+    oldest_first = sorted(
+        (each for found in registers for each in found.items()), key=lambda each: each[1].version
+    )
+    return Decided(
+        settings=settings.values(),
+        revision=settings.revision,
+        users=_users_in(dict(oldest_first)),
+        users_by_member=tuple(map(_users_in, registers)),
+        is_incomplete=is_incomplete,
+        guards_source=any(each.mode == "following" and each.sealed_password for each in sources),
+        has_outside_members=is_incomplete or bool(_outsiders(plan, states)),
+    )
 
 
-def any_state_shows(plan: ClusterPlan, holds: Callable[[SavedState], bool]) -> bool:
-    """`state_shows` for any process."""
-    return any(state_shows(plan, each, holds) for each in plan.processes())
-
-
-def has_outside_members(plan: ClusterPlan, *, only_nodes: bool = False) -> bool:
-    """Whether the state files list a member that the launcher does not start, or cannot be read."""
-    try:
-        return any(each.kind == "node" or not only_nodes for each in _outsiders(plan))
-    except Failed:
-        return True
+def _users_in(registers: Mapping[str, Value]) -> dict[str, str]:
+    """The rules by name; '' for a deleted user."""
+    users = (each for each in registers.items() if each[0].startswith(USER_PREFIX))
+    return all_users({name.removeprefix(USER_PREFIX): str(value.data or "") for name, value in users})
 
 
 def has_remote_members(plan: ClusterPlan) -> bool:
     """Whether the state files list such a member at another address than the loopback."""
     try:
-        return not all(is_loopback(each.host) for each in _outsiders(plan))
+        return not all(is_loopback(each.host) for each in _outsiders(plan, _states_of(plan)))
     except Failed:  # the node reports it, and meanwhile no port must open
         return False
 
 
-def _outsiders(plan: ClusterPlan) -> list[Meta]:
-    """A member that is down counts, because it may return. Raises Failed."""
-    states = _states_of(plan)
-
+def _outsiders(plan: ClusterPlan, states: Sequence[SavedState]) -> list[Meta]:
+    """The members that the launcher does not start. One that is down counts, because it may return."""
     # A process that has lost its directory leaves an old id at its address.
     own = {each for state in states for each in (state.member_id, state.address)}
     hosts = {state.address[0] for state in states if state.address}
@@ -86,10 +104,13 @@ def _outsiders(plan: ClusterPlan) -> list[Meta]:
 
 def has_lost_members(plan: ClusterPlan) -> bool:
     """Whether the cluster can never serve again: a shard or the voters' majority has lost its state files."""
-    if has_outside_members(plan):
+    try:
+        states = _states_of(plan)
+    except Failed:  # the node reports it
+        return False
+    if _outsiders(plan, states):
         return False
 
-    states = _states_of(plan)
     ids = {each.member_id for each in states}
     shards = {each.shard_id for each in states} - {""}
     maps = [ranges_from_data(decided_in(each).get(SLOTS_REGISTER)) for each in states]
@@ -120,17 +141,3 @@ def registers_in(state: SavedState) -> dict[str, Value]:
 def decided_in(state: SavedState) -> dict[str, Plain]:
     """The values of the registers, by name."""
     return {name: value.data for name, value in registers_in(state).items()}
-
-
-def decided_settings(plan: ClusterPlan) -> dict[str, str]:
-    """The newest cluster-wide settings that a readable state file has."""
-    known = from_readable_states(
-        plan, lambda each: Settings.from_data(decided_in(each).get(SETTINGS_REGISTER))
-    )
-    return max([Settings(), *known], key=lambda each: each.revision).values()
-
-
-def decided_users(state: SavedState) -> dict[str, str]:
-    """The rules of the users that the cluster stores, by name; '' for a deleted one."""
-    registers = (each for each in decided_in(state).items() if each[0].startswith(USER_PREFIX))
-    return all_users({name.removeprefix(USER_PREFIX): str(rules or "") for name, rules in registers})

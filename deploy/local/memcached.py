@@ -7,8 +7,8 @@ from dataclasses import replace
 from client.inspection.cluster_view import Row
 from client.ports import BUS_OFFSET
 from client.topology import Address, parse_address
-from deploy.local.access.client_options import ClientOptions
-from deploy.spec.plan import ClusterPlan, at_host
+from deploy.local.access.client_options import ClientOptions, at_host
+from deploy.spec.plan import ClusterPlan
 
 
 def memcached_row(row: Row) -> Row:

@@ -3,16 +3,14 @@ whole server. The router checks the clients' permissions.
 
     command -- reshape WANTED ---------> launcher    scale and restart; cluster.json shows when it is done
             -- enable-cluster --------->
-            -- write NAME=VALUE ... --->             grapevine config
             <- an error, or nothing ----
 
     command -- stop force|gently ------> launcher    `force` holds while the link is open
             <- nothing -----------------
             <- an error ----------------             only if the stop is called off
 
-    router --- rewrite ----------------> launcher    CONFIG REWRITE
-           --- keep NAME=VALUE ... ---->             CONFIG SET of a password or a file for TLS
-           <-- an error, or nothing ----
+    member --- any other order --------> launcher    for a companion (deploy/launch/file_orders.py)
+           <-- an error, or nothing ----             or an empty word, and then what the companion tells
 
     router --- shutdown NAME OPTIONS --> launcher    the primaries save, while clients are still served
            <-- an error, or nothing ----             after an error all goes on, as with Redis
@@ -33,8 +31,7 @@ import trio
 
 from client.errors import Failed
 from client.login import Login, acting_as, log_in_as, present_login
-from deploy.drop_in.overrides import mark_temporary
-from deploy.drop_in.rewrite import rewrite_conf, write_settings
+from deploy.local.companion import Companion
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent, Stage
@@ -42,12 +39,8 @@ from deploy.local.orders import UNKNOWN_ORDER, WantedNodes
 from deploy.local.refused_stop import NOT_SAVED, describe_refusal, find_unable_primary
 from deploy.local.resizing import Resizing
 from deploy.local.stopping import busy_error, refuses_login
-from deploy.local.user_edits import record_password
-from deploy.spec.member_login import has_own_login
-from deploy.spec.settings import by_key, key_of
 from node.acl.users import DEFAULT
 from node.lifecycle.launcher_link import LauncherLink, launcher_address
-from router.conf_record import read_conf_record
 
 
 class Shutdown:
@@ -86,7 +79,8 @@ class OwnerRequests:
         forcing: the links of `grapevine down --force`. While there is one, no stop is called off.
     """
 
-    def __init__(self, cluster: Launched) -> None:
+    def __init__(self, cluster: Launched, companions: Sequence[Companion] = ()) -> None:
+        self._companions = companions
         self.shutdown: Shutdown | None = None
         self.forcing: set[LauncherLink] = set()
         self._cluster = cluster
@@ -128,18 +122,14 @@ class OwnerRequests:
                 await link.send()
                 await resizing.carry_out(WantedNodes.from_json(wanted))
                 return
-            case [user, password, "rewrite"]:
-                async with self._turn:
-                    await self._renew_login(Login(user, password))
-                    cluster.set_settings(await rewrite_conf(cluster.plan))
-            case [_, _, "write", *changes]:
-                async with self._turn:
-                    write_settings(cluster.plan, changes)
-            case [_, _, "keep", *changes]:
-                async with self._turn:
-                    self._keep(changes)
             case [_, _, "enable-cluster"]:
                 cluster.change(plain=False)
+            case [user, password, *order]:
+                async with self._turn:
+                    await self._renew_login(Login(user, password))
+                    told = await self._ask_companions(order)
+                await link.send(*(["", *told] if told else []))
+                return
             case _:
                 raise Failed(UNKNOWN_ORDER)
         await link.send()
@@ -177,19 +167,11 @@ class OwnerRequests:
         plan = self._cluster.plan
         return [each.name for each in plan.nodes() if await refuses_login(plan.address_of(each.port))]
 
-    def _keep(self, changes: Sequence[str]) -> None:
-        plan = self._cluster.plan
-        keys = by_key(changes).keys()
-        settings = (*(each for each in plan.settings if key_of(each) not in keys), *changes)
-        try:
-            if read_conf_record(plan.directory) is not None:
-                # Members that log in as `default` need its present password at the next start.
-                mark_temporary(plan, keys if has_own_login(plan.settings) else keys - {"requirepass"})
-            record_password(plan, settings)
-        except (Failed, OSError) as error:
-            self._cluster.reporter.note(f"warning: the next start will take CONFIG SET for a --set: {error}")
-
-        self._cluster.set_settings(settings)
+    async def _ask_companions(self, order: Sequence[str]) -> list[str]:
+        for companion in self._companions:
+            if (told := await companion.take_order(self._cluster, order)) is not None:
+                return told
+        raise Failed(UNKNOWN_ORDER)
 
     async def _shut_down(self, link: LauncherLink, router: str, options: Sequence[str]) -> None:
         cluster = self._cluster

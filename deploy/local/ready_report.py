@@ -17,7 +17,7 @@ from deploy.local.bind import member_bind_of
 from deploy.local.hints import hints_of
 from deploy.local.launched import Launched
 from deploy.local.memcached import memcached_row
-from deploy.spec.plan import ClusterKind, ClusterPlan, describe_data
+from deploy.spec.plan import ClusterPlan
 from node.cluster.announcement import announced, is_loopback, reachable
 from node.config.config import ConfigError, StartError
 from node.network.listeners import addresses_to_bind
@@ -26,7 +26,7 @@ from node.network.listeners import addresses_to_bind
 def report_missing_copies(cluster: Launched) -> None:
     """A first start waits until writes are taken, so it names at once a setting that prevents them."""
     with suppress(ConfigError):  # the processes report that
-        config = cluster.plan.config()
+        config = cluster.plan.config
         for finding in missing_copies(dict(config.shown()), cluster.plan.replicas):
             cluster.reporter.note(f"warning: {finding}")
 
@@ -37,8 +37,8 @@ async def report_data(cluster: Launched, member: Address) -> None:
     with suppress(Failed):  # the launcher's user may lack the permission
         settings = await settings_at(member)
     with suppress(ConfigError):  # the file has changed since the processes read it
-        config = cluster.plan.config()
-        cluster.reporter.note(describe_data([*config.shared(), *map("=".join, settings.items())]))
+        config = cluster.plan.config
+        cluster.reporter.note(describe_data(config.shown() | settings))
 
 
 async def report_ready(
@@ -49,7 +49,7 @@ async def report_ready(
         cluster.reporter.note(f"warning: {finding}")
 
     rows = build_rows(seen)
-    independent = cluster.plan.kind is ClusterKind.MEMCACHED
+    independent = not cluster.plan.has_members
     if independent:
         rows = [memcached_row(row) for row in rows]
 
@@ -75,9 +75,23 @@ def _outward_hosts(plan: ClusterPlan) -> tuple[str, str]:
     if plan.host:
         return LOCAL_HOST, LOCAL_HOST
     try:
-        config = plan.config()
+        config = plan.config
         for_clients = config.text("cluster-announce-ip") or reachable(addresses_to_bind(config))
         is_hidden = member_bind_of(plan, config) == LOCAL_HOST
         return for_clients, LOCAL_HOST if is_hidden else announced(config, "node").host
     except ConfigError, StartError:  # the file has changed since the processes read it
         return LOCAL_HOST, LOCAL_HOST
+
+
+def describe_data(values: Mapping[str, str]) -> str:
+    """One line for the user on whether the data survives a restart with these parameters."""
+    if values["appendonly"] == "yes":
+        return "data     in memory, and on disk in a log (appendonly yes)"
+
+    rules = values["save"]
+    if rules and values["dbfilename"]:
+        return f"data     in memory, and in periodic snapshots (save {rules})"
+
+    if values["tiering-dir"]:
+        return "data     in memory and tiering-dir, until a node stops; --set appendonly=yes keeps it"
+    return "data     in memory only; --set appendonly=yes keeps it on disk as well"

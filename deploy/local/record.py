@@ -17,19 +17,24 @@ import errno
 import fcntl
 import json
 import os
+import time
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Self
 
 from client.errors import Failed
 from client.topology import EndpointPorts
+from deploy.local.access.password import read_processes_conf
 from deploy.processes import ProcessKey, is_alive, open_files
-from deploy.spec.plan import ClusterKind, ClusterSettings
+from deploy.spec.plan import ClusterPlan, ClusterSettings
+from deploy.spec.settings import SharedSettings
 from gossip.state import LOCK_FILE, replace_file
 from node.config.siblings import LAUNCHER_LOCK
 
 FORMAT: Final = 1
 FORMAT_WITH_OWN_PORTS: Final = 2
+LAST_STEPS_S: Final = 3  # for a launcher whose nodes have ended
+LOCK_POLL_S: Final = 0.05
 
 
 class RecordError(Failed):
@@ -59,9 +64,9 @@ class ClusterRecord(ClusterSettings):
     launcher: ProcessKey | None = None  # None after an orderly end; otherwise it may have died
     started: tuple[Started, ...] = ()  # the latest run of each process, which may have ended
 
-    @property
-    def kind(self) -> ClusterKind:
-        return ClusterKind.of(self)
+    def plan(self, directory: Path) -> ClusterPlan:
+        """With processes.conf as it is now. Raises PlanError for an impossible cluster."""
+        return ClusterPlan(directory=directory, processes_conf=read_processes_conf(directory), **self.shape())
 
     def is_supervised(self) -> bool:
         """Whether its launcher still runs."""
@@ -91,7 +96,8 @@ def read_record(directory: Path) -> ClusterRecord | None:
         fields["launcher"] = _key(fields["launcher"])
         fields["endpoints"] = EndpointPorts(**fields["endpoints"]) if fields.get("endpoints") else None
         fields["started"] = tuple(Started(**{**each, "key": _key(each["key"])}) for each in fields["started"])
-        for name in ("settings", "zones", "ports", "own_ports"):
+        fields["settings"] = SharedSettings(fields.get("settings", ()))
+        for name in ("zones", "ports", "own_ports"):
             fields[name] = tuple(fields.get(name, ()))
         record = ClusterRecord(**fields)
     except FileNotFoundError:
@@ -183,3 +189,40 @@ class DirectoryLock:
 
     def release(self) -> None:
         os.close(self._descriptor)
+
+
+def lock_for_start(directory: Path) -> DirectoryLock:
+    """Raises RecordError if another launcher has the directory.
+
+    The sender of SHUTDOWN goes on a moment before the launcher exits, and may start it again at once.
+    """
+    deadline_s = time.monotonic() + LAST_STEPS_S
+    while (lock := DirectoryLock.take(directory)) is None:
+        record = read_record(directory)
+        has_nodes = record is None or any(
+            each.kind == "node" and is_alive(each.key) for each in record.started
+        )
+        if has_nodes or time.monotonic() > deadline_s:
+            raise _already_running(directory, record)
+        time.sleep(LOCK_POLL_S)
+    return lock
+
+
+def refuse_supervised(directory: Path) -> None:
+    """As `lock_for_start`, for a dry run."""
+    record = read_record(directory)
+    if record is not None and record.is_supervised():
+        raise _already_running(directory, record)
+
+
+def _already_running(directory: Path, record: ClusterRecord | None) -> RecordError:
+    if record is None or record.launcher is None:
+        return RecordError(
+            f"a cluster is already being started or stopped in {directory}: wait, or choose another --dir and"
+            " --port"
+        )
+    return RecordError(
+        f"a cluster is already running in {directory} on port {record.port} and up (launcher: process"
+        f" {record.launcher.pid}): see it with grapevine status, stop it with grapevine down --dir"
+        f" {directory}"
+    )

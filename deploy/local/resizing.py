@@ -15,6 +15,7 @@ from deploy.local.orderly_stop import end_children
 from deploy.local.orders import WantedNodes
 from deploy.local.own_members import first_own
 from deploy.spec.plan import ClusterPlan, ProcessPlan
+from deploy.spec.settings import SharedSettings
 
 
 async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:
@@ -123,13 +124,13 @@ class Resizing:
         for process in coming:
             await self._make_room(process)
 
-        has_pages = before.router_port and before.values.get("http-port", "0") != "0"
+        has_pages = before.router_port and before.settings.get("http-port", "0") != "0"
         cluster.plan = replace(cluster.plan, seed=seed)
         cluster.change(
             shards=wanted.shards,
             replicas=wanted.replicas,
             ports=wanted.ports,
-            settings=cluster.plan.settings if wanted.settings is None else wanted.settings,
+            settings=cluster.plan.settings if wanted.settings is None else SharedSettings(wanted.settings),
             first_shards=before.first_shards or before.shards,
             router_index=before.first_router_index if has_pages else before.router_index,
         )

@@ -17,7 +17,7 @@ from deploy.local.life import LifeEvent, Stage
 from deploy.local.ready_report import report_data, report_ready
 from deploy.local.record import cannot_write
 from deploy.local.witness import end_witness, run_witness
-from deploy.spec.plan import ClusterKind, ClusterPlan
+from deploy.spec.plan import ClusterPlan
 from node.lifecycle.restore_mark import end_restoring, mark_restoring
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ class Startup:
         self._spawner = spawner
         self._companions = companions
         self._restored = restored
-        self._confirm = None if cluster.plan.kind is ClusterKind.MEMCACHED else confirm
+        self._confirm = None if not cluster.plan.has_members else confirm
         self._origin = cluster.stage  # the stage in which the launcher began
         self._adopts = self._origin is Stage.ADOPTING
         self._holders = [each for each in companions if each.holds_clients]  # these act before any client may
@@ -188,7 +188,7 @@ class Startup:
 
     def _keep_for_clients(self) -> None:
         """A replica that dies or gets no copy is no reason to take the data from its clients."""
-        if self._restored or self._cluster.plan.kind is ClusterKind.DROP_IN:
+        if self._restored or self._cluster.plan.hides_cluster:
             self._cluster.handle(LifeEvent.WRITABLE)
 
     async def _form(self, forming: Forming) -> Forming:
@@ -214,7 +214,7 @@ class Startup:
         cluster.handle(LifeEvent.READY)
         cluster.set_record(replace(cluster.record, formed=True))
 
-        if cluster.plan.kind is not ClusterKind.MEMCACHED:
+        if cluster.plan.has_members:
             await report_data(cluster, next(iter(members)))
             for text in forming.warnings():
                 cluster.reporter.note(f"warning: {text}")

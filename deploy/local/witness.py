@@ -22,7 +22,6 @@ from deploy.local.spawn import last_line
 from deploy.local.supervision import TERMINATE_MS
 from deploy.processes import identify
 from deploy.spec.plan import ENDPOINT_PARAMETERS, PROXY_PORT, ClusterPlan, ProcessPlan
-from deploy.spec.settings import by_key
 from gossip.saved_state import SavedState
 from node.config.service_parameters import LOCAL_CONFIG, LOCAL_PORT, UNIX_SOCKETS
 
@@ -96,7 +95,7 @@ def _without_clients(plan: ClusterPlan) -> ClusterPlan:
     while port in (*plan.node_ports, *plan.router_ports):
         port = reserve_ports(1).start
 
-    settings = tuple(each for each in plan.settings if _FOR_CLIENTS.isdisjoint(by_key([each])))
+    settings = plan.settings.without(_FOR_CLIENTS)
     if read_drop_in_tls(plan.directory) is not None:  # it may have a plain port beside its TLS port
-        settings = (*settings, "port=0")
+        settings = settings.then("port=0")
     return replace(plan, router_port=port, own_ports=(), memcached_port=0, endpoints=None, settings=settings)

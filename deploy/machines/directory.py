@@ -22,6 +22,7 @@ from deploy.machines.layout import Member, seeds_of
 from deploy.machines.member_config import member_config, taken_ports
 from deploy.spec.plan import PROXY_PORT, PlanError
 from deploy.spec.proxy_port import DATABASES, DATABASES_LIMIT, USUAL_PORT
+from deploy.spec.settings import SharedSettings
 from node.config.config import Config
 from node.config.config_file import read_typed, replace_file
 from router.proxy.config_set import conflict_of
@@ -45,7 +46,7 @@ def default_settings(shared: Config, members: Sequence[Member], *, drop_in: bool
     if drop_in:
         if conflict := conflict_of(shared, "drop-in"):
             raise PlanError(conflict)
-        return [*room, *preset_beside(shared.shared())]
+        return [*room, *preset_beside(SharedSettings(shared.shared()))]
     if PROXY_PORT in shared.given or conflict_of(shared, PROXY_PORT):
         return room
 

@@ -10,8 +10,9 @@ from client.ports import BUS_OFFSET
 from client.topology import Address
 from deploy.installed import CONTAINERS_MACHINE, INSTALLED
 from deploy.machines.layout import CONTAINERS, Member
-from deploy.spec.plan import PORT_MAX, PROXY_PORT, PlanError, is_outside_dir, sharing_settings
-from deploy.spec.settings import is_drop_in
+from deploy.spec.arguments import is_outside_dir, sharing_settings
+from deploy.spec.plan import PORT_MAX, PROXY_PORT, PlanError
+from deploy.spec.settings import SharedSettings
 from node.config.config import Config, StartError
 from node.config.config_text import parameter_line
 from node.config.service_parameters import LOCAL_CONFIG, LOCAL_PORT
@@ -164,7 +165,7 @@ def member_config(
 
 def hints_for_clients(shared: Config, router_port: int) -> Iterator[str]:
     """The ports that these parameters open."""
-    if is_drop_in(shared.shared()):
+    if SharedSettings(shared.shared()).hides_cluster:
         yield f"clients  use port {router_port}, as with one Redis"
     elif proxy_port := shared.integer(PROXY_PORT):
         yield f"clients  plain ones use port {proxy_port}, cluster clients port {router_port}"

@@ -16,6 +16,7 @@ from deploy.advice.parameter_checks import overridden
 from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import ca_file
 from deploy.machines.layout import CONTAINERS, Member, seeds_of
+from deploy.spec.settings import SharedSettings
 from node.config.cluster_parameters import why_not_shared
 from node.config.config import Config
 from node.config.redis_conf import BY_ANY_NAME
@@ -51,7 +52,7 @@ async def _ask(addresses: Sequence[Address], parameters: Sequence[str]) -> list[
 
     async def ask(address: Address) -> None:
         try:
-            answers.append(await overridden(address, parameters))
+            answers.append(await overridden(address, SharedSettings(parameters)))
         except Failed as error:
             errors.append(str(error))
 

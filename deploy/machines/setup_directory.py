@@ -42,7 +42,7 @@ from deploy.machines.member_config import check_shared, hints_for_clients
 from deploy.machines.overrides import override_notes
 from deploy.spec.plan import PROXY_PORT, PlanError
 from deploy.spec.proxy_port import refuse_other_layout
-from deploy.spec.settings import is_drop_in
+from deploy.spec.settings import SharedSettings
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
 
@@ -149,12 +149,12 @@ def _shared(options: SetupOptions, members: Sequence[Member], *, is_new: bool) -
         defaults = default_settings(shared, members, drop_in=options.drop_in)
         shared = Config.load(file, [*defaults, *options.settings])
     elif options.drop_in:
-        require_drop_in(shared.shared(), directory)
+        require_drop_in(SharedSettings(shared.shared()), directory)
     check_shared(shared, members)
 
     if not is_new:
         check_secrets(directory)
-        refuse_other_layout(Config.load(file).shared(), options.settings)
+        refuse_other_layout(SharedSettings(Config.load(file).shared()), SharedSettings(options.settings))
     return shared
 
 
@@ -203,7 +203,7 @@ def _next_steps(
         f"password export REDISCLI_AUTH=$(cat {quoted(password_file(directory))})",
     ]
     if is_new:  # the host may reach only the published ports
-        shards = 1 if is_drop_in(shared.shared()) else max(1, layout.nodes // 2)
+        shards = 1 if SharedSettings(shared.shared()).hides_cluster else max(1, layout.nodes // 2)
         scale = f"scale --shards {shards} --replicas {min(1, layout.nodes - 1)}"
         inside = f"{compose} exec -e REDISCLI_AUTH {members[0].name}"
         lines.append(f"form     {inside} grapevine {scale} {url} --cacert {INSTALLED}/ca.crt")

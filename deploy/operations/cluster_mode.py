@@ -25,7 +25,7 @@ from client.topology import Address, BadView, parse_info
 from deploy.local.orders import enable_cluster_mode
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.record import ClusterRecord
-from deploy.operations.restart_local import RollingRestart
+from deploy.operations.restart_local import RollingRestart, plan_restart
 from deploy.operations.rolling import DISK_S
 from deploy.operations.scale_local import scaling_alone
 
@@ -57,7 +57,7 @@ def enable_cluster(directory: Path, reporter: Reporter, *, agreed: bool, force: 
     Args:
         force: also restart a node whose data would be lost.
     """
-    rolling = RollingRestart(directory, reporter)
+    rolling = plan_restart(directory, reporter)
     record = rolling.record
     trio.run(refuse_neighbours, record.plan(directory))
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 import signal
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -29,23 +28,25 @@ from client.text import some
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters, overridden
 from deploy.drop_in.older_dump import keeps_older_dump
+from deploy.drop_in.overrides import OVERRIDES_FILE, mark_lasting
 from deploy.launch.disk_space import check_disk
+from deploy.launch.read import read_given_file, read_restart
+from deploy.launch.resolve import resolve
 from deploy.local.access.default_user import takes_password
 from deploy.local.access.own_login import enter_own
-from deploy.local.access.password import shared_config
 from deploy.local.adoption import Adopted
 from deploy.local.child import log_path
+from deploy.local.followed_file import read_followed_file, with_rewrites_since, write_followed_file
 from deploy.local.interrupts import until_interrupted
 from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
 from deploy.local.own_members import refuse_neighbours
-from deploy.local.owner.rolling_edits import RollingEdits
-from deploy.local.ports import FOR_CLIENTS, check_ports, ports_of
+from deploy.local.ports import check_ports
 from deploy.local.record import ClusterRecord, existing_record
 from deploy.local.resizing import answering_port
 from deploy.local.spawn import last_line
 from deploy.local.stopping import Unsaved, find_unsaved, refuse_data_loss
 from deploy.local.supervision import BACKOFF_MOST_MS
-from deploy.local.user_edits import UserEdits
+from deploy.local.user_edits import UserVotes
 from deploy.operations.restart_memory import check_memory
 from deploy.operations.rolling import (
     END_S,
@@ -59,22 +60,20 @@ from deploy.operations.rolling import (
 from deploy.operations.scale_local import scaling_alone
 from deploy.processes import ProcessKey, is_alive, send_signal
 from deploy.spec.edits import belongs_in_file
-from deploy.spec.member_login import changes_beside_login, locks_members_out
-from deploy.spec.plan import ClusterKind, ProcessPlan, refuse_own_to_each
-from deploy.spec.proxy_port import refuse_other_layout
-from deploy.spec.settings import by_key, canonical, key_of, with_changes
+from deploy.spec.listeners import FOR_CLIENTS, ports_of
+from deploy.spec.member_login import NEEDS_LOGIN
+from deploy.spec.options import UpOptions
+from deploy.spec.settings import NO_SETTINGS, SharedSettings
 from gossip.releases import release_conflict
-from node.config.config import ConfigError
 from node.version import GRAPEVINE_VERSION, numbers_of
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter, Reporter
+    from deploy.spec.facts import Facts
+    from deploy.spec.plan import ClusterPlan, ProcessPlan
+    from deploy.spec.spec import Spec
 
 REFUSAL_S: Final = 2.0  # between two checks whether a process has failed to save
-NEEDS_LOGIN: Final = (
-    "the members need a login of their own for that, which they get at a start: run grapevine down, and"
-    " grapevine up with this setting"
-)
 PATIENCE_S: Final = 5.0  # for troubles to pass by themselves, before they are borne
 REVIVE_S: Final = 2.5 * BACKOFF_MOST_MS / 1000  # for the launcher to start a dead process again
 
@@ -94,114 +93,92 @@ def restart(
         file, settings: the parameters to change during the restart. All others stay.
         force: also restart a node whose data would be lost, or that lacks room.
     """
-    rolling = RollingRestart(directory, reporter, settings)
     with scaling_alone(directory):
-        edits = RollingEdits(rolling.record.plan(directory), file, settings, reporter.note)
-        wanted = _merged(edits.remaining, edits.lines, settings, reporter)
-        shared_config(directory, wanted)  # a wrong value is refused before all waiting
-        trio.run(rolling.refuse_far_releases)
-        trio.run(refuse_neighbours, rolling.record.plan(directory))
-        trio.run(rolling.take_edits, wanted, edits, settings)
-        trio.run(rolling.refuse_taken_ports, wanted)
-        trio.run(partial(rolling.check_room, wanted, force=force))
-        if not reporter.accepts(trio.run(rolling.check, wanted)):
+        rolling = plan_restart(directory, reporter, file, SharedSettings(settings))
+        trio.run(partial(rolling.check_cluster, force=force))
+        if not reporter.accepts(trio.run(rolling.find_harm)):
             return 1
         if dry_run:
-            trio.run(partial(rolling.describe, wanted, force=force))
+            trio.run(partial(rolling.describe, force=force))
             return 0
-        return trio.run(until_interrupted, partial(rolling.run, wanted, force=force))
+        return trio.run(until_interrupted, partial(rolling.run, force=force))
 
 
-def _merged(
-    before: Sequence[str], lines: Sequence[str], typed: Sequence[str], reporter: Reporter
-) -> tuple[str, ...]:
-    """The cluster's settings with the changes of --config and --set. Raises ConfigError or PlanError."""
-    changes = (*lines, *typed)
-    refuse_own_to_each(changes)
-    refuse_other_layout(before, changes)
+def plan_restart(
+    directory: Path, reporter: Reporter, file: Path | None = None, typed: SharedSettings = NO_SETTINGS
+) -> RollingRestart:
+    """Reads and resolves, and logs in as the cluster's members. Raises Failed, ConfigError or OSError."""
+    record = supervised_record(directory)
+    _refuse_unfit(directory, record)
+    known = record.plan(directory)
 
-    of_file = [each for each in lines if key_of(each) not in by_key(typed)]
-    changes, left_out = changes_beside_login(changes, before, of_file)
-    if left_out:
-        reporter.note(left_out)
+    options = UpOptions(
+        directory, settings=typed, file=None if file is None else read_given_file(file, typed)
+    )
+    facts = read_restart(options, known)
+    spec = resolve(facts)
+    for text in spec.notes:
+        reporter.note(text)
 
-    keys = locks_members_out(before, with_changes(before, changes))
-    if "rename-command" in keys:
-        raise ConfigError(f"rename-command: {NEEDS_LOGIN}")
-    if keys:
-        reporter.note(f"the line for the user default is ignored: {NEEDS_LOGIN}")
-    return with_changes(before, [each for each in changes if key_of(each) not in keys])
+    enter_own(known)
+    return RollingRestart(facts, spec, record, reporter)
+
+
+def _refuse_unfit(directory: Path, record: ClusterRecord) -> None:
+    """Raises Failed if the cluster's launcher would not restart the processes without a loss."""
+    if not restarts_processes(record):
+        raise Failed("the cluster runs with --no-restart: a stopped process would not restart")
+    if not record.has_members:
+        raise Failed("memcached nodes have no replicas to take over: use grapevine down and grapevine up")
+    if keeps_older_dump(directory):
+        raise Failed(
+            "a drop-in of an earlier version counts on its dump, which this version does not write. Stop"
+            " it, and start it again (CHANGELOG.md has the steps)"
+        )
 
 
 class RollingRestart:
-    """Restarts the processes of the cluster in a directory.
+    """Restarts the processes of a cluster, to take it from `facts.known` to the spec."""
 
-    Args:
-        named: the `name=value` of --set. They count as changes even if the launcher has them: an interrupted
-            run has left them there.
-    Raises:
-        Failed, RecordError, ConfigError: the cluster has no launcher that would restart the processes.
-    """
-
-    def __init__(self, directory: Path, reporter: Reporter, named: Sequence[str] = ()) -> None:
-        self.directory = directory
-        self._named = by_key(named).keys()
-        self._reporter = reporter
-        record = supervised_record(directory)
-        if not restarts_processes(record):
-            raise Failed("the cluster runs with --no-restart: a stopped process would not restart")
-        if record.kind is ClusterKind.MEMCACHED:
-            raise Failed("memcached nodes have no replicas to take over: use grapevine down and grapevine up")
-        if keeps_older_dump(directory):
-            raise Failed(
-                "a drop-in of an earlier version counts on its dump, which this version does not write. Stop"
-                " it, and start it again (CHANGELOG.md has the steps)"
-            )
-
-        enter_own(directory, record.settings)
+    def __init__(self, facts: Facts, spec: Spec, record: ClusterRecord, reporter: Reporter) -> None:
+        assert facts.known is not None
+        assert spec.users is not None
         assert record.launcher is not None
+        self.directory = spec.plan.directory
+        self.record = record
+        self._facts = facts
+        self._spec = spec
+        self._users = spec.users
+        self._reporter = reporter
         self._launcher = record.launcher
-        self._plan = record.plan(directory)
+        self._plan = self._in_use = facts.known  # the latter has the launcher's present settings
         self._processes = {self._plan.address_of(each.port): each for each in self._plan.processes()}
         self._names = {address: process.name for address, process in self._processes.items()}
         self._bears_troubles = False
-        self._edits: UserEdits | None = None
-        self._conf: RollingEdits | None = None
 
-    @property
-    def record(self) -> ClusterRecord:
-        """The launcher's latest record of the cluster."""
-        return existing_record(self.directory)
+        # Those of --set count even if the launcher has them: an interrupted run has left them there.
+        wanted = spec.plan.settings
+        self._changes = wanted.only(
+            {*wanted.differences(self._plan.settings), *facts.options.settings.values}
+        )
 
-    def _changes(self, settings: Sequence[str]) -> list[str]:
-        """The settings that give a parameter another value than the launcher does now, or were named."""
-        before = by_key(self.record.settings)
-        return [
-            f"{name}={value}"
-            for name, value in by_key(settings).items()
-            if before.get(name) != value or name in self._named
-        ]
+    async def check_cluster(self, *, force: bool) -> None:
+        """Raises Failed for what the running cluster or its machine would not bear."""
+        await self._refuse_far_releases()
+        await refuse_neighbours(self._plan)
+        await self._refuse_lockout()
+        await self._refuse_taken_ports()
+        await self._check_room(force=force)
 
-    async def take_edits(self, settings: tuple[str, ...], conf: RollingEdits, typed: Sequence[str]) -> None:
-        """Those of users take effect at the end of `run`, everywhere at once. Raises Failed."""
-        edits = UserEdits(replace(self._plan, settings=settings), self._plan.settings, conf.lines, typed)
-        edits.has_new_password |= "requirepass" in self._named
-        if "requirepass" in conf.keys:
-            edits.refuse_password_beside_line()
-        self._edits = edits
-        self._conf = conf
-
-        config = shared_config(self.directory, settings)
-        password = config.text("requirepass")
-        if edits.has_new_password and password and self._shares_login(settings):
+    async def _refuse_lockout(self) -> None:
+        """Members that log in as `default` can only go on to a password that it has already."""
+        password = self._spec.plan.config.text("requirepass")
+        if self._users.has_new_password and password and _shares_login(self._spec.plan):
             node = self._plan.address_of(await answering_port(self._plan))
             if not await takes_password(node, password):
                 raise Failed(f"requirepass: {NEEDS_LOGIN}")
 
-    def _shares_login(self, settings: Sequence[str]) -> bool:
-        return shared_config(self.directory, settings).text("masteruser") in ("", "default")
-
-    async def refuse_far_releases(self) -> None:
+    async def _refuse_far_releases(self) -> None:
         """Raises Failed if the first new process would refuse to start beside the old ones."""
         for view in (await observe_all(self._names, TIMEOUT_MS)).values():
             if not isinstance(view, NodeView):
@@ -209,9 +186,9 @@ class RollingRestart:
             if conflict := release_conflict(GRAPEVINE_VERSION, view.version, *view.address):
                 raise Failed(f"nothing was restarted: {conflict}")
 
-    async def refuse_taken_ports(self, settings: tuple[str, ...]) -> None:
-        """Raises PortTaken if these settings would make the routers share another program's port."""
-        plan = replace(self._plan, settings=settings)
+    async def _refuse_taken_ports(self) -> None:
+        """Raises PortTaken if the new settings would make the routers share another program's port."""
+        plan = self._spec.plan
         if not plan.own_ports:  # a lone router fails to bind it
             return
 
@@ -222,11 +199,11 @@ class RollingRestart:
             held.update(int(values.get(name, 0)) for name in (*FOR_CLIENTS, "http-port"))
         await check_ports(plan, [each.name for each in plan.nodes()], held)
 
-    async def check_room(self, settings: Sequence[str], *, force: bool) -> None:
+    async def _check_room(self, *, force: bool) -> None:
         """Raises Failed if the new processes would lack room. With `force`, it only warns."""
         members = await observe_all(self._names, TIMEOUT_MS)
         views = [each for each in members.values() if isinstance(each, NodeView)]
-        then = shared_config(self.directory, settings, is_memcached=self._plan.kind.is_memcached)
+        then = self._spec.plan.config
 
         nodes = {self._processes[each.address]: each for each in views if each.role != "router"}
         try:
@@ -235,15 +212,15 @@ class RollingRestart:
                 await check_disk(self._plan, nodes, then, force=force),
             ]
         except Failed:  # it offers --force, which would accept this greater loss too
-            await self.refuse_data_loss(views, {each.address: each for each in views}, settings)
+            await self.refuse_data_loss(views, {each.address: each for each in views}, self._spec.plan)
             raise
 
         for warning in filter(None, warnings):
             self._reporter.note(warning)
 
-    async def check(self, settings: Sequence[str]) -> list[Finding]:
-        """What these settings would do to the data or the clients."""
-        if not (values := canonical(self._changes(settings))):
+    async def find_harm(self) -> list[Finding]:
+        """What the new settings would do to the data or the clients."""
+        if not (values := self._changes.parameters):
             return []
         members = await observe_all(self._names)
         with suppress(Failed, StopIteration):
@@ -256,10 +233,10 @@ class RollingRestart:
 
     def _ended_settings(self, decided: Collection[str]) -> list[str]:
         """Those of the cluster's settings that give way to a drop-in's edits."""
-        keys = set() if self._conf is None else self._conf.keys
+        keys = self._spec.displaced
         return [name for name in decided if name in keys and belongs_in_file(name, keys)]
 
-    async def describe(self, settings: tuple[str, ...], *, force: bool) -> None:
+    async def describe(self, *, force: bool) -> None:
         """Says what `run` would do. Raises Failed where that would refuse at once."""
         views = {
             at: view for at, view in (await observe_all(self._names)).items() if isinstance(view, NodeView)
@@ -267,53 +244,61 @@ class RollingRestart:
         try:
             views = await wait_healthy(self._names, limit_s=PATIENCE_S)
         except Unhealthy as error:
-            if not self._changes(settings):
+            if not self._changes:
                 raise
             self._reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
-        await self.refuse_data_loss(() if force else views.values(), views, settings)
+        await self.refuse_data_loss(() if force else views.values(), views, self._spec.plan)
         names = [self._names[each.address] for each in sorted(views.values(), key=_order)]
-        changed = ", ".join(canonical(self._changes(settings))) or "no parameter"
+        changed = ", ".join(self._changes.parameters) or "no parameter"
         self._reporter.note(f"would restart {', '.join(names)}, and change {changed}")
 
-    async def run(self, settings: tuple[str, ...], stop: trio.Event, *, force: bool) -> int:
-        """Restarts all processes with these settings, unless `stop` is set. Returns the exit status."""
-        old_settings, changes = self.record.settings, self._changes(settings)
+    async def run(self, stop: trio.Event, *, force: bool) -> int:
+        """Restarts all processes with the new settings, unless `stop` is set. Returns the exit status."""
+        votes = UserVotes(self.directory, self._users)
         touched: list[Address] = []  # may have started with the new settings
         try:
-            views = await (self._prepare(settings, touched) if changes else self.wait_healthy())
-            await self.refuse_data_loss(() if force else views.values(), views, settings)
-            if self._edits is not None and not self._shares_login(old_settings):
-                await self._edits.hold(min(views))
-            await self._use(settings)
+            views = await (self._prepare(touched) if self._changes else self.wait_healthy())
+            await self.refuse_data_loss(() if force else views.values(), views, self._spec.plan)
+            if not _shares_login(self._plan):
+                await votes.hold(min(views))
+            await self._use(self._spec.plan)
             if left := await self._roll(set(views), views, touched, stop, force=force):
                 self._reporter.note(f"interrupted: {left} processes have not restarted")
                 return 130
             views = await self.wait_healthy()
         except Failed as error:
-            if self.record.settings == old_settings:
+            if self._in_use.settings == self._plan.settings:
                 raise
             self._reporter.note(f"{error}. Going back to the old parameters")
-            raise Failed(
-                f"{error}. {await self._go_back(old_settings, touched, stop, force=force)}"
-            ) from None
+            raise Failed(f"{error}. {await self._go_back(touched, stop, force=force)}") from None
         if others := {view.version for view in views.values()} - {GRAPEVINE_VERSION}:
             oldest = min(others, key=numbers_of)
             self._reporter.note(f"the launcher still starts version {oldest}, not {GRAPEVINE_VERSION}")
-        if self._edits is not None:
-            await self._edits.apply(
-                list(views), self._reporter.note, replaces=not self._shares_login(settings)
-            )
-            self._edits.finish()
-        if self._conf is not None:
-            self._conf.remember()
-            if names := self._ended_settings(await settings_at(min(views))):
-                await reset_in_cluster(views, names)
-        for text in await overridden(min(views), changes):
+
+        # The edits of users take effect last, everywhere at once.
+        await votes.apply(list(views), self._reporter.note, replaces=not _shares_login(self._spec.plan))
+        votes.finish()
+        self._record_file()
+        if names := self._ended_settings(await settings_at(min(views))):
+            await reset_in_cluster(views, names)
+
+        for text in await overridden(min(views), self._changes):
             self._reporter.note(f"warning: {text}")
         self._reporter.note(f"all {len(views)} processes have restarted, and the cluster is healthy")
         return 0
 
-    async def _prepare(self, settings: tuple[str, ...], touched: list[Address]) -> dict[Address, NodeView]:
+    def _record_file(self) -> None:
+        """Raises Failed or OSError."""
+        plan, wanted, found = self._spec.plan, self._spec.file, self._facts.file.last
+        if plan.hides_cluster != self._plan.hides_cluster:  # its next start finds out what file it has
+            write_followed_file(plan, None)
+            (self.directory / OVERRIDES_FILE).unlink(missing_ok=True)
+        elif wanted is not None:
+            now = read_followed_file(plan)
+            mark_lasting(self.directory, self._spec.displaced)
+            write_followed_file(plan, with_rewrites_since(wanted, found, now) if found and now else wanted)
+
+    async def _prepare(self, touched: list[Address]) -> dict[Address, NodeView]:
         """The views of all members. Processes that do not start get the new settings first."""
         try:
             return await wait_healthy(self._names, limit_s=PATIENCE_S)
@@ -322,7 +307,7 @@ class RollingRestart:
         self._bears_troubles = True
         touched += (at for at, view in (await observe_all(self._names)).items() if isinstance(view, str))
         if touched:
-            await self._use(settings)
+            await self._use(self._spec.plan)
             await wait_healthy(self._names, limit_s=REVIVE_S, only_answers=True)
         return await self._settle()
 
@@ -347,11 +332,9 @@ class RollingRestart:
             self._reporter.note(f"{self._names[view.address]} restarted{changes}")
         return len(waiting)
 
-    async def _go_back(
-        self, settings: tuple[str, ...], touched: Sequence[Address], stop: trio.Event, *, force: bool
-    ) -> str:
+    async def _go_back(self, touched: Sequence[Address], stop: trio.Event, *, force: bool) -> str:
         """Gives these processes the old settings again. Returns a sentence on how far that has worked."""
-        await self._use(settings)
+        await self._use(self._plan)
         self._bears_troubles = True
         silent = {at for at, view in (await observe_all(touched)).items() if isinstance(view, str)}
         for address in silent.intersection(touched[-1:]):  # it may run, and be out of reach
@@ -405,7 +388,8 @@ class RollingRestart:
         return await wait_healthy(self._names)
 
     def _key_of(self, process: ProcessPlan) -> ProcessKey | None:
-        return next((each.key for each in self.record.started if each.name == process.name), None)
+        started = existing_record(self.directory).started
+        return next((each.key for each in started if each.name == process.name), None)
 
     def _check_started(self, ended: tuple[ProcessPlan, ProcessKey] | None) -> None:
         if ended is None:
@@ -419,15 +403,14 @@ class RollingRestart:
         self,
         restarting: Iterable[NodeView],
         views: Mapping[Address, NodeView],
-        settings: Sequence[str] | None = None,
+        plan: ClusterPlan | None = None,
     ) -> None:
-        """Raises Failed if one of these nodes would lose data, and ConfigError for a bad setting.
+        """Raises Failed if one of these nodes would lose data.
 
         Args:
-            settings: those of the next processes; None for the launcher's.
+            plan: that of the next processes; None for the launcher's.
         """
-        settings = self.record.settings if settings is None else settings
-        then = shared_config(self.directory, settings).shown()
+        then = (plan or self._in_use).config.shown()
         able = [
             each
             for each in views.values()
@@ -441,13 +424,16 @@ class RollingRestart:
                     f"{self._names[view.address]} may have its shard's only copy: accept that with --force"
                 )
 
-    async def _use(self, settings: tuple[str, ...]) -> None:
-        """Makes the launcher start processes with these settings."""
-        plan = self._plan
-        if settings != self.record.settings:
-            await reshape(
-                self.directory, WantedNodes(plan.shards, plan.replicas, tuple(plan.node_ports), settings)
-            )
+    async def _use(self, plan: ClusterPlan) -> None:
+        """Makes the launcher start processes with this plan's settings."""
+        if plan.settings != self._in_use.settings:
+            self._in_use = plan  # first, because an order that times out may still take effect
+            wanted = WantedNodes(plan.shards, plan.replicas, tuple(plan.node_ports), plan.settings)
+            await reshape(self.directory, wanted)
+
+
+def _shares_login(plan: ClusterPlan) -> bool:
+    return plan.config.text("masteruser") in ("", "default")
 
 
 def _is_led(replica: NodeView, views: Mapping[Address, NodeView]) -> bool:

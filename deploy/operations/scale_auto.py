@@ -78,7 +78,7 @@ def autoscale(
     record = scalable(directory)
     if record.plain:
         raise Failed("cluster mode is disabled here, so there is one shard: see grapevine enable-cluster")
-    enter_own(directory, record.settings)
+    enter_own(record.plan(directory))
     return trio.run(until_interrupted, _Keeper(directory, options, reporter, dry_run=dry_run).run)
 
 

@@ -13,7 +13,7 @@ import contextlib
 import fcntl
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from socket import SOCK_STREAM
 from typing import TYPE_CHECKING, Final
@@ -31,6 +31,8 @@ from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.backups.hand_over import hand_over_backups
 from deploy.following.way_back import check_outside_replicas
+from deploy.launch.read import read_scaling
+from deploy.launch.resolve import resolve
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.tls_files import ca_file
 from deploy.local.orders import WantedNodes, reshape, supervised_record
@@ -50,7 +52,8 @@ from deploy.operations.consent import is_accepted
 from deploy.operations.placement import repair_placement
 from deploy.operations.rebalancing import check_copies, room_warning, see, show_moves
 from deploy.operations.scale_memory import check_new_shape
-from deploy.spec.plan import PORT_MAX, ClusterKind, ClusterPlan, ProcessPlan
+from deploy.spec.options import UpOptions
+from deploy.spec.plan import PORT_MAX, ClusterPlan, ProcessPlan
 from gossip.pacing import pause_ms
 from gossip.shape import Shape
 from node.config.file_access import access_of, grant
@@ -89,8 +92,8 @@ async def scale(
         await _until_formed(directory, reporter, stop)
         record = scalable(directory)
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
-        enter_own(directory, record.settings)
         plan = record.plan(directory)
+        enter_own(plan)
         await refuse_neighbours(plan)
         with scaling_alone(directory):
             there = shape_of((await _see(plan)).values(), shards, record.replicas)
@@ -132,7 +135,7 @@ async def scale(
 
 def _is_placed_on_purpose(plan: ClusterPlan) -> bool:
     """Whether it was started with zones and with pinned replicas, as a request to the manager can ask."""
-    return bool(plan.zones) and not plan.config().flag("cluster-allow-replica-migration")
+    return bool(plan.zones) and not plan.config.flag("cluster-allow-replica-migration")
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,7 +240,7 @@ def scalable(directory: Path) -> ClusterRecord:
     Raises:
         Failed, RecordError: it cannot be scaled; the text gives the reason.
     """
-    if existing_record(directory).kind is ClusterKind.MEMCACHED:
+    if not existing_record(directory).has_members:
         raise Failed(
             "memcached nodes are independent of each other: change their number with --nodes"
             " (docs/use/memcached.md)"
@@ -325,7 +328,7 @@ class _Scaling:
             listed = plan.listed_addresses(views.values())
             step = next_step(views, listed, self._shape, _zones(plan), self._down)
             if step.done and self._settled(views):
-                await resize(self._directory, self._shape, plan.node_ports)
+                await resize(plan, self._shape, plan.node_ports)
                 return
             waits = self._waits(step, views)
             if any(views[port].removed for port in step.retire if port in views):
@@ -389,7 +392,7 @@ class _Scaling:
         if step.start:
             ports = ports_for_new_nodes(plan, step.start)
             self._reporter.progress(f"starting {many(step.start, 'node')}")
-            await resize(self._directory, self._shape, sorted([*plan.node_ports, *ports]))
+            await resize(plan, self._shape, sorted([*plan.node_ports, *ports]))
         elif step.retire:
             self._reporter.progress(f"stopping {many(len(step.retire), 'node')}")
             await self._retire(step.retire, plan, views)
@@ -436,17 +439,18 @@ class _Scaling:
                 return  # the next poll retries
         self._refusal = ""
         self._down = [port for port in self._down if port in staying]  # a new node may get a freed port
-        await resize(self._directory, self._shape, staying)
+        await resize(plan, self._shape, staying)
 
 
-async def resize(directory: Path, shape: Shape, ports: Sequence[int]) -> None:
-    """Makes the launcher supervise exactly the nodes at these ports. Raises Failed or RecordError."""
-    plan = existing_record(directory).plan(directory)
-    then = replace(plan, ports=tuple(ports))
+async def resize(plan: ClusterPlan, shape: Shape, ports: Sequence[int]) -> None:
+    """Makes the launcher of this plan supervise exactly the nodes at these ports. Raises Failed."""
+    directory = plan.directory
+    options = UpOptions(directory, shape.shards, shape.replicas, node_ports=tuple(ports))
+    then = resolve(read_scaling(options, plan)).plan
     try:
         if ca_file(directory).exists() and len(then.certified_hosts) > len(plan.certified_hosts):
-            certify_cluster(then, plan.config())
-        await reshape(directory, WantedNodes(shape.shards, shape.replicas, then.ports))
+            certify_cluster(then)
+        await reshape(directory, WantedNodes(then.shards, then.replicas, then.ports))
     except OSError as error:
         raise Failed(f"cannot write to {directory}: {error.strerror}") from None
 
@@ -473,7 +477,7 @@ def ports_for_new_nodes(plan: ClusterPlan, count: int) -> list[int]:
     Raises:
         Failed: too few ports are free.
     """
-    pages = int(plan.values.get("http-port", 0))
+    pages = plan.config.integer("http-port")
     first = plan.port + bool(plan.host)  # with --host, the first address is reserved for a router
     found: list[int] = []
     for port in range(first, PORT_MAX - BUS_OFFSET + 1):

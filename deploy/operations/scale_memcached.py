@@ -21,7 +21,8 @@ from deploy.local.orders import supervised_record
 from deploy.local.record import existing_record
 from deploy.operations.scale_local import ports_for_new_nodes, resize
 from deploy.operations.scale_memory import check_new_processes
-from deploy.spec.plan import SHARDS_MAX, ClusterPlan, memcached_nodes
+from deploy.spec.arguments import memcached_nodes
+from deploy.spec.plan import SHARDS_MAX, ClusterPlan
 from gossip.shape import Shape
 from node.backups.primaries import first_failure
 
@@ -53,7 +54,7 @@ def scale_nodes(
         reporter.note(f"there are {wanted} nodes already")
         return 0
 
-    enter_own(directory, record.settings)
+    enter_own(plan)
     if wanted < len(ports):
         then = _fewer(ports, wanted, ending)
     else:
@@ -86,7 +87,7 @@ async def _change(plan: ClusterPlan, ports: tuple[int, ...]) -> None:
         await _announce_nodes(plan, ports)
         await trio.sleep(HEARD_S)
 
-    await resize(plan.directory, Shape(len(ports), 0), ports)
+    await resize(plan, Shape(len(ports), 0), ports)
     await _announce_nodes(plan, ports)
 
 

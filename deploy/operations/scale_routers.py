@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -20,6 +19,8 @@ from client.inspection.discovery import members_at
 from client.inspection.node_view import NodeView, observe, observe_all
 from client.text import many
 from client.topology import Address, parse_address
+from deploy.launch.read import read_scaling
+from deploy.launch.resolve import resolve
 from deploy.local.access.own_login import enter_own
 from deploy.local.child import log_path
 from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
@@ -30,7 +31,8 @@ from deploy.local.resizing import answering_port
 from deploy.local.spawn import last_line
 from deploy.operations.rolling import HEALTHY_S, POLL_S
 from deploy.operations.scale_memory import check_new_processes
-from deploy.spec.own_ports import candidate_ports, own_ports_for, router_count
+from deploy.spec.options import UpOptions
+from deploy.spec.own_ports import candidate_ports
 from deploy.spec.plan import ClusterPlan, check_router_count
 
 if TYPE_CHECKING:
@@ -43,7 +45,8 @@ async def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_
     """Returns when `count` routers serve the local cluster in this directory. Raises Failed."""
     record = existing_record(directory)
     plan = record.plan(directory)
-    own_ports, before = own_ports_for(plan, count), router_count(record)
+    then = resolve(read_scaling(UpOptions(directory, routers=count), plan)).plan
+    before = plan.router_count
     restarts = count > 1 and not record.own_ports
     if not restarts_processes(supervised_record(directory)) and restarts:
         raise Failed(
@@ -51,11 +54,11 @@ async def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_
             " grapevine down, and up --routers"
         )
 
-    enter_own(directory, record.settings)
+    enter_own(plan)
     await refuse_neighbours(plan)
     node = plan.address_of(await answering_port(plan))
     if count > before:
-        await check_ports(replace(plan, own_ports=own_ports), [each.name for each in plan.processes()])
+        await check_ports(then, [each.name for each in plan.processes()])
         await check_new_processes(plan, count - before)
     if count != before:
         also = ". The first one restarts, so its clients connect again" if restarts else ""
@@ -66,9 +69,9 @@ async def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_
 
     if count != before:
         await reshape(
-            directory, WantedNodes(plan.shards, plan.replicas, tuple(plan.node_ports), None, own_ports)
+            directory, WantedNodes(plan.shards, plan.replicas, tuple(plan.node_ports), None, then.own_ports)
         )
-        plan = existing_record(directory).plan(directory)
+        plan = then
     reporter.progress("waiting for the routers")
     await _wait_for_routers(plan)
     await _forget_former(plan, record.own_ports, node)

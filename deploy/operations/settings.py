@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
@@ -13,25 +11,24 @@ from client.call import call_ok
 from client.errors import Failed
 from client.inspection.node_view import NodeView, Views, ask_each
 from client.settings import (
-    REDIS_CONF,
     check_at,
     cluster_settings,
+    member_with_file,
     member_with_settings,
     reset_in_cluster,
     set_in_cluster,
     values_at,
+    write_to_file,
 )
 from client.text import some
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
-from deploy.local.orders import order
 from node.config.cluster_parameters import shared_parameter, shared_values
 from node.config.config import SetError, describe_unknown
 from node.config.redis_conf import BY_ANY_NAME
 from node.databases import SETTING
 from node.version import GRAPEVINE_VERSION, is_at_least
-from router.conf_record import read_conf_record
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
@@ -86,7 +83,7 @@ def change_settings(
     versions = {each.version for each in members.values() if isinstance(each, NodeView)}
     is_newer = any(is_at_least(each, _NEXT_VERSION) for each in versions)
     values = _stored(pairs, names, is_newer=is_newer and not dry_run)
-    drop_in = trio.run(directory_with_conf, members)
+    drop_in = member_with_file(members)
     unchecked = trio.run(_check, members, values) if dry_run or drop_in else []
     if dry_run and unchecked:
         reporter.warn(f"{some(unchecked)} cannot check a change beforehand, and may refuse it")
@@ -99,17 +96,19 @@ def change_settings(
         reporter.note(f"would {verb} {', '.join(names)}: no member that answers refuses that")
         return 0
 
-    is_written = drop_in is not None and trio.run(write_to_conf, drop_in, values)
+    in_place = {} if drop_in is None else trio.run(_write_first, drop_in, values)
     try:
         if pairs:
             notes = [f"the cluster has set {', '.join(names)}", *trio.run(set_in_cluster, members, pairs)]
         else:
             notes = [f"each member uses its own configuration for {', '.join(names)}"]
             notes += trio.run(reset_in_cluster, members, names)
+        if in_place:
+            notes += trio.run(set_in_cluster, members, list(in_place.items()))
     except Failed as error:
-        if is_written:
+        if drop_in is not None:
             raise Failed(
-                f"{error}. redis.conf may have the change already: run this again, or edit it"
+                f"{error}. The drop-in's file may have the change already: run this again, or edit it"
             ) from None
         raise
 
@@ -118,28 +117,14 @@ def change_settings(
     return 0
 
 
-async def directory_with_conf(members: Views) -> Path | None:
-    """That of a drop-in that follows a redis.conf, or may do so for all we can see. Raises Failed."""
-    views = [each for each in members.values() if isinstance(each, NodeView) and each.cluster]
-    if router := next((each for each in views if REDIS_CONF in each.info), None):
-        return Path((await values_at(router, "dir"))["dir"]).parent
-    if not views or not all(each.number("grapevine_local_drop_in") for each in views):  # only nodes say so
-        return None
-
-    own = Path((await values_at(views[0], "dir"))["dir"])
-    is_visible = await trio.to_thread.run_sync(os.path.isdir, own)
-    return None if is_visible and read_conf_record(own.parent) is None else own.parent
-
-
-async def write_to_conf(directory: Path, values: Mapping[str, str | None]) -> bool:
-    """Has the launcher write a change into its redis.conf. One of 0.12 need not. Raises Failed."""
-    changes = [name if value is None else f"{name}={value}" for name, value in values.items()]
+async def _write_first(member: Address, values: Mapping[str, str | None]) -> dict[str, str]:
+    """`write_to_file`. Raises Failed."""
     try:
-        return await order(directory, "write", *changes)
+        return await write_to_file(member, values) if values else {}
     except Failed as error:
         raise Failed(
-            f"cannot write the change to the drop-in's redis.conf, so nothing has changed: {error}. CONFIG"
-            " SET at the drop-in's port changes it until the next start"
+            f"cannot write the change to the drop-in's file, so nothing has changed: {error}. CONFIG SET at"
+            " the drop-in's port changes it until the next start"
         ) from None
 
 

@@ -54,7 +54,7 @@ def down(directory: Path, reporter: Reporter, *, force: bool = False, dry_run: b
         reporter.failed(str(error))
         return 1
     try:
-        enter_own(directory, record.settings)
+        enter_own(record.plan(directory))
     except (ConfigError, OSError) as error:  # signals need no login
         reporter.note(f"cannot ask the nodes whether they save their data: {error}")
     began = time.monotonic()

@@ -1,19 +1,21 @@
-"""Decides what the edits of a redis.conf mean for a drop-in's settings. No I/O."""
+"""Decides what the edits of a configuration file mean for a cluster's settings."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER
-from deploy.drop_in.preset import PRESET
 from deploy.spec.hiding import RUNNING, Stored, hiding_changes
 from deploy.spec.proxy_port import DATABASES_LIMIT
-from deploy.spec.settings import DEFAULT_USER, USER, by_key, key_of
+from deploy.spec.settings import DEFAULT_USER, NO_SETTINGS, USER, SharedSettings
 from deploy.spec.users import keeps_out
 from node.config.redis_conf import BY_ANY_NAME
-from router.conf_record import ConfRecord
+
+if TYPE_CHECKING:
+    from deploy.spec.facts import FollowedFile
 
 _GUARDS: Final = ("requirepass", DEFAULT_USER, "aclfile")
 _OF_MEMBERS: Final = frozenset({"masteruser", "masterauth", USER + MEMBER_USER, DATABASES_LIMIT})
@@ -29,86 +31,101 @@ _FIND_THE_DATA: Final = frozenset(
 class Edited:
     """
     Attributes:
-        remaining: the cluster's settings, without those of deleted lines.
+        settings: all of the cluster's, after the edits. The members' login has rules of its own.
         applied: the lines that are in force. Neither --set nor a guard holds them back.
         recorded: the lines against which the next edits are found.
         keys: those whose line was edited since the record, and is in force.
         held: the keys whose edit takes no effect, each with the reason.
     """
 
-    remaining: tuple[str, ...]
-    applied: tuple[str, ...]
-    recorded: list[str]
+    settings: SharedSettings
+    applied: SharedSettings
+    recorded: SharedSettings
     keys: frozenset[str]
     held: Mapping[str, str]
-
-    @property
-    def settings(self) -> tuple[str, ...]:
-        """All of the cluster's, after the edits. The members' login has rules of its own."""
-        lines = [each for each in self.applied if key_of(each) not in _OF_MEMBERS]
-        replaced = by_key(lines)
-        return (*(each for each in self.remaining if key_of(each) not in replaced), *lines)
 
     def warnings(self, path: str) -> list[str]:
         return [f"warning: {path}: {key} stays as it was, because {why}" for key, why in self.held.items()]
 
 
 def follow_edits(
-    settings: Sequence[str],
-    record: ConfRecord,
-    lines: Sequence[str],
-    typed: Sequence[str] = (),
+    settings: SharedSettings,
+    last: FollowedFile,
+    lines: SharedSettings,
+    typed: SharedSettings = NO_SETTINGS,
     *,
-    default_in: Callable[[str], str | None] = lambda _: None,
+    preset: Mapping[str, str],
     stored: Stored = RUNNING,
+    default_in: Callable[[str], str | None] = lambda _: None,
+    reading_ends_options: bool = False,
+    deleting_ends_options: bool = True,
 ) -> Edited:
-    """Applies a file's edits to a cluster's settings. So a value of --set holds until its line is edited.
+    """Applies a file's edits to a cluster's settings.
 
     Args:
-        record: what the file has said before.
+        last: what the file has said before.
         lines: what it says now.
         typed: the settings of this --set. The file has no say about their keys, and the caller adds them.
-        default_in: the rules of the user `default` in an aclfile; None if they are unknown.
+        preset: the cluster's values for parameters without a setting.
         stored: the nodes' files, if they will start from those.
+        default_in: the rules of the user `default` in an aclfile; None if they are unknown.
+        reading_ends_options, deleting_ends_options: what ends the value of an earlier --set (precedence.py).
     """
-    before = by_key(settings)
-    wanted = by_key(lines)
-    overriding = by_key(typed)
+    before = settings.values
+    wanted = lines.values
 
-    edited = {key for key, _ in by_key(record.settings).items() ^ wanted.items()}
-    due = {*edited, *record.rewritten, *record.edited, *(wanted.keys() - before.keys())}
-    due -= overriding.keys() | _OF_MEMBERS
-    deleted = (due & before.keys()) - wanted.keys()
+    edited = lines.differences(last.lines)
+    due = {*edited, *last.rewritten, *last.edited, *(wanted.keys() - before.keys())}
+    if reading_ends_options:
+        due |= wanted.keys()
+    due -= typed.values.keys() | _OF_MEMBERS
+
     changed = {key for key in due & wanted.keys() if before.get(key) != wanted[key]}
+    deleted = (due & before.keys()) - wanted.keys()
+    if not deleting_ends_options:
+        deleted -= settings.differences(last.lines)
 
-    held: dict[str, str] = {}
-    for key in (deleted & _FIND_THE_DATA) | (changed & {"appendfilename"}):
-        if wanted.get(key, default_of(key)) != before.get(key, default_of(key)):
-            held[key] = "the stored data depends on it"
-
-    after = {key: value for key, value in before.items() if key not in deleted}
-    after |= {key: wanted[key] for key in changed} | overriding
-    for key, harm in hiding_changes(before, after, stored).items():
-        if key not in overriding:
-            held.setdefault(key, f"{harm}. {_way_to_change(key, after.get(key, default_of(key)))}")
-
-    if not (_guards(after, "requirepass") or _guards(after, DEFAULT_USER)):
-        for key in (deleted | changed).intersection(_GUARDS):
-            if _drops_password(key, before, after, default_in):
-                way = "'user=default on nopass ~* &* +@all'" if key == DEFAULT_USER else f"{key}="
-                held[key] = f"an edit never drops a password. To go without it, start once with --set {way}"
-
+    after = settings.without(deleted).replaced(lines.only(changed)).then(*typed)
+    held = _held_back(
+        settings, after, changed, deleted, partial(default_of, preset=preset), stored, default_in
+    )
+    held = {key: why for key, why in held.items() if not typed.has(key)}
     deleted -= held.keys()
-    remaining = [each for each in settings if key_of(each) not in deleted]
-    remaining += [f"{key}={value}" for key, value in PRESET.items() if key in deleted]
 
-    in_force = {key for key, _ in wanted.items() & after.items()} | _OF_MEMBERS
-    applied = [each for each in lines if key_of(each) in in_force - held.keys() - overriding.keys()]
+    in_force = wanted.keys() - lines.differences(after) | _OF_MEMBERS
+    applied = lines.only(in_force - held.keys() - typed.values.keys())
+    remaining = settings.without(deleted).then(*SharedSettings.of(preset).only(deleted))
 
     # A held edit is found again at each start.
-    recorded = [each for each in lines if key_of(each) not in held]
-    recorded += [f"{key.split()[0]}={before[key]}" for key in held if key in before]
-    return Edited(tuple(remaining), tuple(applied), recorded, frozenset(edited - held.keys()), held)
+    recorded = lines.without(held).then(*SharedSettings.of(before).only(held))
+    keys = frozenset(edited - held.keys())
+    return Edited(remaining.replaced(applied.without(_OF_MEMBERS)), applied, recorded, keys, held)
+
+
+def _held_back(
+    before: SharedSettings,
+    after: SharedSettings,
+    changed: set[str],
+    deleted: set[str],
+    default_of: Callable[[str], str],
+    stored: Stored,
+    default_in: Callable[[str], str | None],
+) -> dict[str, str]:
+    """The keys whose edit would hide data or drop a password, each with the reason."""
+    held = {}
+    for key in (deleted & _FIND_THE_DATA) | (changed & {"appendfilename"}):
+        if after.get(key, default_of(key)) != before.get(key, default_of(key)):
+            held[key] = "the stored data depends on it"
+
+    for key, harm in hiding_changes(before, after, stored).items():
+        held.setdefault(key, f"{harm}. {_way_to_change(key, after.get(key, default_of(key)))}")
+
+    if not (_guards(after.values, "requirepass") or _guards(after.values, DEFAULT_USER)):
+        for key in (deleted | changed).intersection(_GUARDS):
+            if _drops_password(key, before.values, after.values, default_in):
+                way = "'user=default on nopass ~* &* +@all'" if key == DEFAULT_USER else f"{key}="
+                held[key] = f"an edit never drops a password. To go without it, start once with --set {way}"
+    return held
 
 
 def belongs_in_file(name: str, in_file: Container[str]) -> bool:
@@ -120,7 +137,7 @@ def belongs_in_file(name: str, in_file: Container[str]) -> bool:
 
 def _way_to_change(key: str, value: str) -> str:
     if key == "appendonly":
-        return f"To change it safely, send CONFIG SET appendonly {value}, SAVE and CONFIG REWRITE"
+        return f"To change it safely, run grapevine config set appendonly={value}, and send SAVE"
     return f"To change it anyway, start once with --set {key}={value}"
 
 
@@ -149,17 +166,19 @@ def _drops_password(
     return _guards(before, key) and not _guards(after, key)
 
 
-def default_of(key: str) -> str:
-    """A drop-in's value without a line."""
+def default_of(key: str, preset: Mapping[str, str]) -> str:
+    """The value without a setting."""
     parameter = BY_ANY_NAME.get(key)
-    return PRESET.get(key, "" if parameter is None else parameter.kind.show(parameter.default))
+    return preset.get(key, "" if parameter is None else parameter.kind.show(parameter.default))
 
 
-def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[str]:
+def describe_changes(
+    before: Mapping[str, str], after: Mapping[str, str], preset: Mapping[str, str]
+) -> Iterator[str]:
     """A phrase for each key whose value differs. It shows no secret."""
     for key in sorted((before.keys() | after.keys()) - _OF_MEMBERS):
-        old = before.get(key, default_of(key))
-        new = after.get(key, default_of(key))
+        old = before.get(key, default_of(key, preset))
+        new = after.get(key, default_of(key, preset))
         if old == new:
             continue
 
@@ -171,10 +190,7 @@ def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> Ite
             yield f"{key} changes from {old!r} to {new!r}"
 
 
-def overriding_keys(settings: Sequence[str], lines: Sequence[str]) -> list[str]:
+def overriding_keys(settings: SharedSettings, lines: SharedSettings, preset: Mapping[str, str]) -> list[str]:
     """The keys that have another value than these lines give them."""
-    wanted = by_key(lines)
-    values = by_key(settings)
-    return sorted(
-        key for key in values.keys() - _OF_MEMBERS if values[key] != wanted.get(key, default_of(key))
-    )
+    keys = settings.values.keys() - _OF_MEMBERS
+    return sorted(key for key in keys if settings.get(key) != lines.get(key, default_of(key, preset)))

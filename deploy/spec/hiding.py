@@ -1,14 +1,14 @@
-"""Decides which changes of the settings would hide stored keys from the next start. No I/O.
+"""Decides which changes of the settings would hide stored keys from the next start.
 
-Such an edit of a drop-in's redis.conf takes no effect (edits.py). With --set it does, and gets a warning.
+Such an edit of a file takes no effect (edits.py). With --set it does, and gets a warning.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from deploy.spec.settings import SharedSettings
 from node.config.redis_conf import BY_ANY_NAME
 
 
@@ -35,7 +35,7 @@ class Stored:
 RUNNING: Final = Stored()  # in a rolling restart, each node gets its data from another
 
 
-def hiding_changes(before: Mapping[str, str], after: Mapping[str, str], stored: Stored) -> dict[str, str]:
+def hiding_changes(before: SharedSettings, after: SharedSettings, stored: Stored) -> dict[str, str]:
     """The parameters whose change would hide keys, each with what would happen."""
     found = {}
     old_count, count = (_value(each, "databases") for each in (before, after))
@@ -61,7 +61,7 @@ def hiding_changes(before: Mapping[str, str], after: Mapping[str, str], stored: 
     return found
 
 
-def hiding_warnings(before: Mapping[str, str], after: Mapping[str, str], stored: Stored) -> list[str]:
+def hiding_warnings(before: SharedSettings, after: SharedSettings, stored: Stored) -> list[str]:
     """A line for each such change that does take effect."""
     return [
         f"warning: {name} changes from {_value(before, name)!r} to {_value(after, name)!r}:"
@@ -70,6 +70,6 @@ def hiding_warnings(before: Mapping[str, str], after: Mapping[str, str], stored:
     ]
 
 
-def _value(values: Mapping[str, str], name: str) -> str:
+def _value(settings: SharedSettings, name: str) -> str:
     parameter = BY_ANY_NAME[name]
-    return values.get(name, parameter.kind.show(parameter.default)).strip()
+    return settings.get(name, parameter.kind.show(parameter.default)).strip()

@@ -1,8 +1,7 @@
 """The plan of a local cluster: its processes with their ports, directories and slots.
 
-Only `config` looks at the machine. Shards of one cluster are numbered from 0 here and from 1
-on screen. Primaries get the first ports and the replicas follow row by row, so that the ports of a shard are
-easy to tell (3 shards with a replica each from 7000):
+Shards are numbered from 0 here and from 1 on screen. Primaries get the first ports and the replicas follow
+row by row, so that the ports of a shard are easy to tell (3 shards with a replica each from 7000):
 
     shard      1      2      3
     primary  7000   7001   7002
@@ -25,27 +24,23 @@ These roles apply only to the first start. A failover changes them, and the laun
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass, field, fields
-from enum import Enum
+from functools import cached_property
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from client.errors import Failed
 from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
-from deploy.local.access.client_options import ClientOptions
-from deploy.local.access.password import shared_config
-from deploy.spec.settings import by_key, is_drop_in, key_of
+from deploy.spec.settings import NO_SETTINGS, SharedSettings
 from gossip.slots import SLOT_COUNT
-from node.config.persistence_parameters import DEFAULT_SAVE_RULES
-from node.config.security_parameters import SENT_BY_PROXIES, Renames, rename_pairs
-from node.config.service_parameters import OWN_PORT, UNIX_SOCKETS
+from node.config.config import Config, ConfigError
+from node.config.service_parameters import OWN_PORT
 
 if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
-    from node.config.config import Config
 
 PORT_MAX = 65_535
 SHARDS_MAX = 500
@@ -76,35 +71,14 @@ PROXY_PORT: Final = "router-proxy-port"
 
 Kind = Literal["node", "router"]
 MEMCACHED: Final = "memcached"
-MEMCACHED_BYTES: Final = 64 << 20  # the default of memcached and ElastiCache
+
+PROCESSES_CONF: Final = "processes.conf"
+type ProcessesConf = tuple[str, ...] | ConfigError
+"""The lines of that file, or why it cannot be read. Every process reads it before the cluster's settings."""
 
 
 class PlanError(Failed, ValueError):
     """The requested cluster cannot exist; the text names the parameter and what to do."""
-
-
-class ClusterKind(Enum):
-    CLUSTER = "shards for cluster clients"
-    GROUP = "one shard, with cluster mode disabled"
-    DROP_IN = "a proxy in place of one Redis"
-    MEMCACHED = "independent memcached nodes"
-    THREADS = "one memcached cache on several cores"
-
-    @classmethod
-    def of(cls, cluster: ClusterSettings) -> ClusterKind:
-        """cluster.json has no field for it, because 0.12 must be able to read that file."""
-        if cluster.engine == MEMCACHED:
-            return cls.MEMCACHED
-        if cluster.routers > 1:
-            return cls.THREADS
-        if is_drop_in(cluster.settings):
-            return cls.DROP_IN
-        return cls.GROUP if cluster.plain else cls.CLUSTER
-
-    @property
-    def is_memcached(self) -> bool:
-        """Whether it was made with --engine memcached."""
-        return self in (ClusterKind.MEMCACHED, ClusterKind.THREADS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,62 +90,6 @@ class ProcessPlan:
     port: int
     shard: int = -1
     primary: bool = False
-
-
-def at_host(host: str) -> str:
-    """The -h option of redis-cli; empty for the default host."""
-    return "" if host == LOCAL_HOST else f"-h {host} "
-
-
-def endpoint_hints(
-    endpoints: EndpointPorts, node: Address, needs: ClientOptions, host: str = LOCAL_HOST
-) -> tuple[str, ...]:
-    """Example commands that connect to a replication group.
-
-    `node`: the first node, for a group without a router. `host`: the router's.
-    """
-    hints = [f"shell    redis-cli {at_host(node.host)}-p {node.port}{needs.shell}"]
-    if endpoints.primary:
-        hints = [
-            f"shell    redis-cli {at_host(host)}-p {endpoints.primary}{needs.shell}",
-            f'Python   {needs.imports}import redis; r = redis.Redis(host="{host}", port={endpoints.primary}'
-            f"{needs.python})",
-        ]
-    if endpoints.reader:
-        hints[0] += f"   (reads only: {endpoints.reader})"
-    if endpoints.sentinel:
-        hints.append(sentinel_hint(Address(host, endpoints.sentinel), needs))
-    return tuple(hints)
-
-
-def sentinel_hint(address: Address, needs: ClientOptions, name: str = "mymaster") -> str:
-    """The line that follows the example for Python, for a Sentinel port with this master name."""
-    arguments = f'[("{address.host}", {address.port})]{needs.python}'
-    if needs.tls:
-        certificate = ', "ssl_certfile": "CLIENT.crt", "ssl_keyfile": "CLIENT.key"' * needs.certificate
-        arguments += f', sentinel_kwargs={{"ssl": True{certificate}}}'
-    return f'         or redis.Sentinel({arguments}).master_for("{name}")'
-
-
-def proxy_port_in(settings: Sequence[str]) -> int:
-    """The router's port for plain clients; 0 if it has none."""
-    value = by_key(settings).get(PROXY_PORT, "")
-    return int(value) if value.isdecimal() else 0
-
-
-def describe_data(settings: Sequence[str]) -> str:
-    """One line for the user on whether the data survives a restart with these settings."""
-    last = by_key(settings)
-    if last.get("appendonly", "no").lower() == "yes":
-        return "data     in memory, and on disk in a log (appendonly yes)"
-
-    rules = last.get("save", DEFAULT_SAVE_RULES).strip('"')
-    if rules and last.get("dbfilename") != "":
-        return f"data     in memory, and in periodic snapshots (save {rules})"
-
-    if last.get("tiering-dir"):
-        return "data     in memory and tiering-dir, until a node stops; --set appendonly=yes keeps it"
-    return "data     in memory only; --set appendonly=yes keeps it on disk as well"
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +118,7 @@ class ClusterSettings:
     port: int
     router_port: int
     _: KW_ONLY
-    settings: tuple[str, ...] = ()
+    settings: SharedSettings = NO_SETTINGS
     zones: tuple[str, ...] = ()
     endpoints: EndpointPorts | None = None
     plain: bool = False
@@ -214,32 +132,57 @@ class ClusterSettings:
     router_index: int = 0
     own_ports: tuple[int, ...] = ()
 
-    def plan(self, directory: Path) -> ClusterPlan:
-        """Raises PlanError for an impossible cluster."""
-        shared = {each.name: getattr(self, each.name) for each in fields(ClusterSettings)}
-        return ClusterPlan(directory=directory, **shared)
+    @property
+    def has_members(self) -> bool:
+        """Whether the nodes know each other. Independent memcached nodes do not."""
+        return self.engine != MEMCACHED
+
+    @property
+    def is_threaded(self) -> bool:
+        """Whether it is one memcached cache on several cores."""
+        return self.routers > 1
+
+    @property
+    def is_memcached(self) -> bool:
+        """Whether it was made with --engine memcached."""
+        return self.is_threaded or not self.has_members
+
+    @property
+    def hides_cluster(self) -> bool:
+        """Whether its router looks like one Redis, which makes it a drop-in."""
+        return self.settings.hides_cluster and not self.is_memcached
+
+    @property
+    def proxy_port(self) -> int:
+        """The router's port for plain clients; 0 if it has none."""
+        value = self.settings.get(PROXY_PORT)
+        return int(value) if self.router_port and value.isdecimal() else 0
+
+    @property
+    def router_count(self) -> int:
+        """The value of --routers."""
+        return len(self.own_ports) or 1
+
+    def shape(self) -> dict[str, Any]:
+        """The fields that a plan and a record share."""
+        return {each.name: getattr(self, each.name) for each in fields(ClusterSettings)}
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ClusterPlan(ClusterSettings):
     """The processes that such a cluster has in a directory.
 
     Attributes:
         seed: the port of the node that new ones join; 0 for the first node.
-        values: the last of `settings` for each key. Read settings here, or typed and complete with `config`.
     """
 
     directory: Path
     seed: int = field(default=0, kw_only=True)
-    kind: ClusterKind = field(init=False)
-    values: Mapping[str, str] = field(init=False, compare=False, repr=False)
+    processes_conf: ProcessesConf = field(default=(), kw_only=True, repr=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "kind", ClusterKind.of(self))
-        object.__setattr__(self, "values", by_key(self.settings))
-
         needs_cluster = self.replicas or self.router_port or self.plain
-        if self.kind is ClusterKind.MEMCACHED and needs_cluster:
+        if needs_cluster and not self.has_members:
             raise PlanError("--engine memcached: its nodes have no replicas, no router and no cluster mode")
         if self.plain and self.shards != 1:
             raise PlanError(f"--shards {self.shards}: with cluster mode disabled there is one shard")
@@ -283,9 +226,14 @@ class ClusterPlan(ClusterSettings):
                 " identify the nodes: choose another port"
             )
 
+    @cached_property
     def config(self) -> Config:
-        """What all processes share: DIR/processes.conf as it is now, then `settings`. Raises ConfigError."""
-        return shared_config(self.directory, self.settings, is_memcached=self.kind.is_memcached)
+        """What all processes share: processes.conf, then `settings`. Raises ConfigError."""
+        return self.config_with(self.settings)
+
+    def config_with(self, settings: Sequence[str]) -> Config:
+        """As `config`, with these in place of the plan's settings."""
+        return shared_config(self.directory, self.processes_conf, settings, is_memcached=self.is_memcached)
 
     @property
     def node_count(self) -> int:
@@ -305,12 +253,7 @@ class ClusterPlan(ClusterSettings):
     @property
     def carries(self) -> bool:
         """Whether the router is a proxy."""
-        return self.values.get("router-mode") == "proxy"
-
-    @property
-    def proxy_port(self) -> int:
-        """The router's port for plain clients; 0 if it has none."""
-        return self.router_port and proxy_port_in(self.settings)
+        return self.settings.get("router-mode") == "proxy"
 
     @property
     def certified_hosts(self) -> list[str]:
@@ -325,7 +268,7 @@ class ClusterPlan(ClusterSettings):
     def address_of(self, port: int) -> Address:
         """The address for the Redis protocol of the process that has this port in the plan."""
         address = self.client_address_of(port)
-        if self.kind is ClusterKind.MEMCACHED:
+        if not self.has_members:
             return Address(address.host, address.port + BUS_OFFSET)
         return address
 
@@ -419,9 +362,14 @@ class ClusterPlan(ClusterSettings):
         return self.directory / process.name
 
 
-def is_outside_dir(path: str) -> bool:
-    """Whether a path that starts at a process's `dir` leaves it, so that other processes may share it."""
-    return Path(path).is_absolute() or ".." in Path(path).parts
+def shared_config(
+    directory: Path, lines: ProcessesConf, settings: Sequence[str], *, is_memcached: bool = False
+) -> Config:
+    """The lines of this directory's processes.conf, and then the settings. Raises ConfigError."""
+    if isinstance(lines, ConfigError):
+        raise lines
+    file = directory / PROCESSES_CONF if lines else None
+    return Config.load(file, settings, lines=lines, is_memcached=is_memcached)
 
 
 def is_beside_bus(router_port: int, node_ports: Sequence[int]) -> bool:
@@ -429,111 +377,15 @@ def is_beside_bus(router_port: int, node_ports: Sequence[int]) -> bool:
     return router_port - BUS_OFFSET in node_ports or router_port + BUS_OFFSET in node_ports
 
 
-def memcached_nodes(plan: ClusterPlan, ports: Sequence[int]) -> str:
-    """The value of `memcached-nodes` for the nodes at these ports."""
-    return " ".join(str(plan.client_address_of(port)) for port in ports)
-
-
-def node_arguments(plan: ClusterPlan, process: ProcessPlan) -> list[str]:
-    """The arguments after `grapevine` for this process.
-
-    All processes join a single seed. With several seeds, a fast router could join a node that is still alone.
-    That node would then be in a cluster already, and could not join the others. At later starts the seed
-    hardly matters, because the state files list all members.
-    """
-    address = plan.address_of(process.port)
-    port = plan.listening_port(process)
-    words = [process.kind, "--port", str(port), "--dir", str(plan.process_directory(process))]
-    if plan.host:
-        # Announce the address: connections between loopback addresses come from 127.0.0.1, which no process
-        # has.
-        words += ["--bind", address.host, "--set", f"cluster-announce-ip={address.host}"]
-
-    if process.kind == "node" and plan.kind is not ClusterKind.MEMCACHED:
-        words += ["--set", "replication-group=yes"] if plan.plain else ["--cluster"]
-    if process.kind == "node" and plan.kind.is_memcached:
-        words += ["--engine", MEMCACHED]
-    for setting in _role_settings(plan, process):
-        words += ["--set", setting]
-
-    seed = plan.seed or plan.node_ports[0]
-    if process.port != seed and plan.kind is not ClusterKind.MEMCACHED:
-        words += ["--join", str(plan.address_of(seed))]
-
-    for setting in plan.settings:
-        if _applies(plan, process, key_of(setting)):
-            words += ["--set", _own_form(plan, process, setting)]
-    if zone := plan.zone_of(process):
-        words += ["--set", f"zone={zone}"]
-    if process.kind == "router" and plan.own_ports:
-        for name, value in sharing_settings(process.port, is_first=not plan.is_further_router(process)):
-            words += ["--set", f"{name}={value}"]
-    return words
-
-
-def sharing_settings(own_port: int, *, is_first: bool) -> Iterator[tuple[str, str]]:
-    """The parameters of a router that shares its machine's ports. They override the user's."""
-    yield OWN_PORT, str(own_port)
-    if not is_first:
-        yield "cluster-port", str(own_port + BUS_OFFSET)
-        yield "router-votes", "no"
-        yield "sentinel-port", "0"
-
-
-def refuse_own_to_each(settings: Iterable[str]) -> None:
+def refuse_own_to_each(settings: SharedSettings) -> None:
     """Raises PlanError for a setting that the processes cannot share."""
-    if setting := next((each for each in settings if key_of(each) in OWN_TO_EACH), None):
-        raise PlanError(f"--set {setting}: each process has its own; leave it out, and see --port and --dir")
+    if refused := settings.only(OWN_TO_EACH):
+        raise PlanError(
+            f"--set {refused[0]}: each process has its own; leave it out, and see --port and --dir"
+        )
 
 
 def check_router_count(count: int) -> None:
     """Raises PlanError for a wrong value of --routers."""
     if not 1 <= count <= ROUTERS_MAX:
         raise PlanError(f"--routers {count}: choose 1 to {ROUTERS_MAX}")
-
-
-def _role_settings(plan: ClusterPlan, process: ProcessPlan) -> Iterator[str]:
-    """What the kind of cluster asks of this process. The user's settings override it."""
-    door = "memcached-tls-port" if plan.memcached_tls else "memcached-port"
-    if plan.kind is ClusterKind.MEMCACHED:
-        yield f"{door}={plan.client_address_of(process.port).port}"
-        yield f"memcached-nodes={memcached_nodes(plan, plan.node_ports)}"
-        yield f"maxmemory={MEMCACHED_BYTES}"
-    elif process.kind == "node":
-        if plan.kind is ClusterKind.THREADS:  # a dead node must not stop the rest of the cache
-            yield f"maxmemory={MEMCACHED_BYTES // plan.shards}"
-            yield "cluster-require-full-coverage=no"
-    elif plan.endpoints is not None:
-        for name, port in zip(ENDPOINT_PARAMETERS, plan.endpoints.ports(), strict=True):
-            yield f"{name}={port}"
-
-    if process.kind == "router" and plan.memcached_port:
-        yield f"{door}={plan.memcached_port}"
-        if plan.kind is ClusterKind.THREADS:
-            yield "memcached-port-shared=yes"
-
-
-def _applies(plan: ClusterPlan, process: ProcessPlan, name: str) -> bool:
-    """Whether this process gets the user's setting of that name."""
-    if name in UNIX_SOCKETS:  # only one process can listen at a path
-        return process == (plan.router() or next(plan.nodes()))
-    if process.kind == "router":
-        return not name.startswith("tiering-")
-    return name != PROXY_PORT or plan.plain
-
-
-def _own_form(plan: ClusterPlan, process: ProcessPlan, setting: str) -> str:
-    """The user's setting, with a port or a directory that no other process has."""
-    name, value = key_of(setting), setting.partition("=")[2]
-    opens_pages = name == "http-port" and value.isdecimal() and int(value) > 0
-    if opens_pages:
-        return f"http-port={int(value) + plan.http_offset(process)}"
-
-    is_behind_proxy = process.kind == "node" and plan.router_port and plan.carries
-    if name == "rename-command" and is_behind_proxy:
-        pairs = [pair for pair in rename_pairs(value) if pair[0].lower() not in SENT_BY_PROXIES]
-        return f"rename-command={' '.join(map(Renames().join, pairs))}"
-
-    if name == "tiering-dir" and is_outside_dir(value):
-        return f"tiering-dir={Path(value, process.name)}"
-    return setting

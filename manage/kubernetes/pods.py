@@ -31,7 +31,8 @@ from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.operations.scale_memcached import HEARD_S
 from deploy.operations.scale_remote import reach as reach_shape
-from deploy.spec.plan import MEMCACHED, ClusterPlan, memcached_nodes
+from deploy.spec.arguments import memcached_nodes
+from deploy.spec.plan import MEMCACHED, ClusterPlan
 from gossip.shape import Shape
 from manage.backup import RESTORED, start_anew
 from manage.kubernetes.api import POLL_S, KubernetesApi

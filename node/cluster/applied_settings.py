@@ -26,6 +26,7 @@ class AppliedSettings:
     decided: the settings that this member has last seen.
     refused: the reason for each of them that it cannot apply. It tries again at the next decision.
     on_namespaces: gets `Settings.namespaces` at each decision, and may raise ValueError.
+    has_ended: says by its name and revision that a setting counts as reset, although that is not decided yet.
     """
 
     def __init__(self, config: Config) -> None:
@@ -33,6 +34,7 @@ class AppliedSettings:
         self.decided = NO_SETTINGS
         self.refused: dict[str, str] = {}
         self.on_namespaces: Callable[[str | None], None] = lambda _text: None  # a router has no keys
+        self.has_ended: Callable[[str, int], bool] = lambda _name, _revision: False
         self._applied: dict[str, Setting] = {}
 
     def follow(self, topology: Topology) -> bool:
@@ -90,10 +92,12 @@ class AppliedSettings:
         """Applies all of these or none. None stands for a parameter that the cluster has no record of."""
         config = self._config
         before = {name: config.held(name) for name in due}
+        values = {
+            name: None if each is None or self.has_ended(name, each.revision) else each.value
+            for name, each in due.items()
+        }
         try:
-            config.hold(
-                {name: config.from_cluster(name, each.value if each else None) for name, each in due.items()}
-            )
+            config.hold({name: config.from_cluster(name, value) for name, value in values.items()})
         except SetError as error:
             for name in due:
                 self.refused[name] = error.reason if name == error.parameter else str(error)

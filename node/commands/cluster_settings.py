@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -15,13 +16,15 @@ from node.cluster.spread_databases import objection, wanted_text
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.configuration import change, get, pairs_of, set_error
 from node.commands.node_settings import check_change, keep_change
-from node.config.cluster_parameters import shared_parameter
+from node.config.cluster_parameters import shared_parameter, why_not_shared
 from node.config.config import SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.authorization import forbids_like
 from node.engine.requests.reply import OK, CommandError, Reply
+from node.lifecycle.launcher_link import LauncherLink
+from node.network.member_requests import member_login
 from node.removed import unless_removed
 
 if TYPE_CHECKING:
@@ -37,6 +40,9 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     SET name value ..., RESET name ...
         change all members or none. The reply maps each member that has not confirmed to `silent`.
         A stand-alone node changes its file too (node_settings.py).
+    WRITE name=value|name|"user name" ...
+        for `grapevine config` at a drop-in: has the launcher write these into the file. A bare name is a
+        reset. The reply has the values that the cluster must set in place of such resets.
     GET
         the cluster's settings.
     LOCAL name value ...
@@ -75,6 +81,8 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         if word == b"set":
             return _start(session, partial(settings.set, pairs_of(rest)))
         return _start(session, partial(settings.reset, list(map(shown, rest))))
+    if word == b"write" and rest:
+        return _write(session, rest)
     if word == b"get" and not rest:
         _admit(session, "config|get", [b"*"])
         values = _settings(session).applied.decided.values()
@@ -96,6 +104,38 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     if word == b"objection" and len(rest) <= 1:
         return _objection(session, shown(rest[0]) if rest else None)
     raise CommandError(f"{Phrase.CONFIG_USAGE} {USAGE}")
+
+
+def _write(session: Session, words: list[bytes]) -> Reply:
+    changes = [word.decode(errors="surrogateescape") for word in words]
+    for name, _, value in (each.partition("=") for each in changes):
+        if name.startswith("user "):
+            _admit(session, "acl|setuser", [])
+        elif name not in BY_ANY_NAME or why_not_shared(BY_ANY_NAME[name]):
+            raise CommandError(f"ERR {shown(as_bytes(name))} is no setting of a cluster")
+        else:
+            _admit(session, "config|set", [as_bytes(name), as_bytes(value)])
+
+    process = process_of(session)
+    siblings = process.users.siblings
+    if siblings is None or not siblings.follow_conf():
+        return {}
+    if not session.may_block or process.cluster is None:
+        raise CommandError("ERR GRAPEVINE CONFIG cannot write the file in a script, a transaction or a start")
+
+    async def job() -> Reply:
+        try:
+            with closing(LauncherLink.connect(siblings.directory)) as link:
+                refusal, *in_place = await link.ask(member_login(process.config), "write", *changes) or [""]
+        except OSError:
+            raise CommandError("ERR no launcher answers. Run grapevine up again") from None
+        if refusal:
+            raise CommandError(refusal)
+        return {
+            as_bytes(name): as_bytes(value) for name, _, value in (each.partition("=") for each in in_place)
+        }
+
+    return process.cluster.background_jobs.start(session, job)
 
 
 def _refusals(session: Session, reasons: Mapping[str, str]) -> Reply:

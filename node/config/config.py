@@ -144,6 +144,7 @@ class Config:
         file: Path | None,
         settings: Sequence[str] = (),
         *,
+        lines: Sequence[str] | None = None,
         piped: str = "",
         directives: Sequence[Sequence[str]] = (),
         defaults: str = "grapevine",
@@ -155,6 +156,7 @@ class Config:
 
         Args:
             settings: `name=value`, or `user=NAME RULES`; these come last.
+            lines: those of the file, if they have been read.
             piped: more lines, from standard input.
             directives: more lines, as the words of each `--name value ...`.
             defaults: a key of DEFAULTS.
@@ -169,7 +171,9 @@ class Config:
         config.is_memcached = is_memcached
         config._started_in = Path.cwd() if like_redis else Path()
         problems: dict[str, str] = {}
-        if file is not None:
+        if lines is not None:
+            config._load_lines(lines, str(file), problems, 0)
+        elif file is not None:
             config._load_file(file, problems)
         config._load_lines(piped.split("\n"), "standard input", problems, 0)
         in_files, config.user_lines = config.user_lines, []

@@ -5,18 +5,42 @@ It reads that from the cluster's directory, so it holds under a launcher of any 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from os import listdir
 from os.path import exists, isabs
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
 
+from gossip.state import replace_file
+from node.config.json_record import read_json_record, write_json_record
+
 if TYPE_CHECKING:
     from node.config.config import Config
 
 LAUNCHER_LOCK: Final = "cluster.lock"
-RESUMES_LOG: Final = "cluster.resumes-log"  # exists while a start undoes CONFIG SET appendonly no
+CONF_RECORD: Final = "redis-conf.json"
+ENDED_FILE: Final = "ended-settings.json"
+ENDED_FORMAT: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class EndedSettings:
+    """The cluster's settings that a drop-in's start is about to reset, as decided up to this revision."""
+
+    names: list[str] = field(default_factory=list)
+    revision: int = 0
+
+    def covers(self, name: str, revision: int) -> bool:
+        return name in self.names and revision <= self.revision
+
+
+def write_ended_settings(directory: Path, ended: EndedSettings) -> None:
+    """Without names there is no file. Raises OSError."""
+    if ended.names:
+        write_json_record(directory / ENDED_FILE, ended, ENDED_FORMAT, replace_file)
+    else:
+        (directory / ENDED_FILE).unlink(missing_ok=True)
 
 
 @lru_cache(maxsize=1)  # each INFO of a drop-in asks, and pathlib is slow
@@ -43,9 +67,14 @@ class Siblings:
         """Whether the cluster has a 'node' or a 'router' at this port."""
         return exists(self.directory / f"{kind}-{port}")
 
-    def resumes_log(self) -> bool:
-        """Whether the nodes must load their logs, although the cluster's setting still turns them off."""
-        return exists(self.directory / RESUMES_LOG)
+    def follow_conf(self) -> bool:
+        """Whether they are a drop-in with a file, whose next start ends what CONFIG SET has changed."""
+        return exists(self.directory / CONF_RECORD)
+
+    def ended_settings(self) -> EndedSettings:
+        """Raises Failed if their file cannot be read."""
+        found = read_json_record(self.directory / ENDED_FILE, EndedSettings, ENDED_FORMAT, "start again")
+        return found or EndedSettings()
 
     def count_nodes(self) -> int:
         """At least 1. Raises OSError, which a glob would hide."""

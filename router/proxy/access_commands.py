@@ -89,7 +89,8 @@ async def without_logins(client: Client, words: list[bytes]) -> tuple[list[bytes
 
     taken = {PASSWORD, "masteruser", "masterauth"} if _is_for_redis(client, values) else {PASSWORD}
     rest = [pair for name, pair in zip(names, pairs, strict=True) if name not in taken]
-    if not values.keys().isdisjoint(TLS_FILES) and (conf := followed_conf(process_of(client).config)):
+    conf = None if values.keys().isdisjoint(TLS_FILES) else followed_conf(process_of(client).config)
+    if conf is not None and conf.own:
         rest = [(name, absolute_path(name, value, conf.own["dir"])) for name, value in rest]
     return [*words[:2], *(as_bytes(word) for pair in rest for word in pair)], values.get(PASSWORD)
 

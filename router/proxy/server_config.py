@@ -47,7 +47,7 @@ def stand_alone_config(reply: bytes, config: Config) -> bytes:
 def _stand_alone_values(config: Config) -> dict[str, str]:
     values = {name: config.show(name) or "" for name in _OF_THE_ROUTER}
     if (record := followed_conf(config)) is not None:
-        values |= {name: record.own[name] for name in OF_THE_LAUNCHER}
+        values |= {name: value for name, value in record.own.items() if name in OF_THE_LAUNCHER}
     if (siblings := Siblings.of(config)) is not None:  # in a node's, a backup job would find only one shard
         values["dir"] = str(siblings.directory)
     return values | {"cluster-enabled": "no"}

@@ -29,7 +29,6 @@ from client.topology import Address
 from deploy.local.bus_key import bus_key_file
 from deploy.local.record import read_record
 from deploy.processes import is_alive, send_signal
-from deploy.spec.plan import proxy_port_in
 from tests.cluster.access import client_options, connect, grapevine_options, logged_in, open_socket, securing
 from tests.support import preloaded, timings
 from tests.support.processes import ServerProcess
@@ -93,7 +92,7 @@ class LocalCluster:
     def proxy_port(self) -> int:
         """The router's port for plain clients; 0 if it has none."""
         record = read_record(self.directory)
-        return proxy_port_in(record.settings) if record else 0
+        return record.proxy_port if record else 0
 
     def all_ports(self) -> set[int]:
         """Of every process, also after scaling."""

@@ -24,6 +24,7 @@ from deploy.installed import INSTALLED
 from deploy.local.bus_key import bus_key_file
 from deploy.local.record import existing_record, write_record
 from deploy.local.spawn import grapevine_argv
+from deploy.spec.settings import SharedSettings
 from tests.cluster.listeners import listeners, served_elsewhere, served_to_another_user
 from tests.cluster.local import HERE, grapevine
 from tests.cluster.namespaces import machines
@@ -331,7 +332,7 @@ def test_one_command_seals_a_cluster_with_a_member_that_was_joined_by_hand(tmp_p
         assert grapevine("down", "--dir", str(directory)).returncode == 0
         record = existing_record(directory)
         settings = [each for each in record.settings if not each.startswith(("member-bind", "gossip-key"))]
-        write_record(directory, replace(record, settings=tuple(settings)))
+        write_record(directory, replace(record, settings=SharedSettings(settings)))
 
         again = grapevine(*up.split())
         assert "grapevine seal" in again.stdout + again.stderr

@@ -11,7 +11,6 @@ from deploy.local.bus_key import bus_key_file
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
 from deploy.processes import is_alive, send_signal
-from deploy.spec.settings import by_key
 from tests.cluster.asking import last
 from tests.cluster.local import grapevine
 from tests.cluster.owned_drop_in import DropIn
@@ -129,7 +128,7 @@ def test_no_client_learns_the_members_password(server, tmp_path):
     file = tmp_path / "users.acl"
     file.write_text("user exporter on >e +config|get\n")
     server.up(f"aclfile {file}")
-    secret = by_key(existing_record(server.home).settings)["masterauth"]
+    secret = existing_record(server.home).settings.get("masterauth")
 
     assert secret not in server.ask("CONFIG GET *")
     for port in server.ports[:3]:

@@ -10,10 +10,11 @@ import redis
 
 from chaos.launching import ServerProcess, answers, launched
 from client.ports import free_ports
-from deploy.drop_in.preset import preset_beside
+from deploy.drop_in.preset import PRESET
 from deploy.local.adoption import find_running
 from deploy.local.record import existing_record
 from deploy.local.spawn import grapevine_argv
+from deploy.spec.settings import SharedSettings
 from tests.cluster.asking import until
 from tests.support.certificates import Authority
 
@@ -67,7 +68,12 @@ def test_all_ports_name_the_next_voting_router_and_stay_with_it(tmp_path, passwo
         login += [f"gossip-key-file={each}" for each in tmp_path.rglob("gossip.keys")]
         for port, sentinel_port, votes in ((without_vote, at_without_vote, "no"), (second, at_second, "yes")):
             (tmp_path / votes).mkdir()
-            settings = (*preset_beside(()), *login, f"sentinel-port={sentinel_port}", f"router-votes={votes}")
+            settings = (
+                *SharedSettings.of(PRESET),
+                *login,
+                f"sentinel-port={sentinel_port}",
+                f"router-votes={votes}",
+            )
             words = f"router --port {port} --join {HOST}:{first} --dir {tmp_path / votes}".split()
             argv = grapevine_argv([*words, *(f"--set={each}" for each in settings)])
             router = stack.enter_context(ServerProcess("router", argv, tmp_path / votes / "log"))

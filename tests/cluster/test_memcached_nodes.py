@@ -17,8 +17,10 @@ from pymemcache.serde import pickle_serde
 
 from client.ports import BUS_OFFSET, can_bind, free_ports
 from deploy.local.record import ClusterRecord
-from deploy.spec.plan import MEMCACHED, ClusterPlan, PlanError, node_arguments
-from deploy.spec.shape import UpOptions, resolve
+from deploy.spec.arguments import node_arguments
+from deploy.spec.options import UpOptions
+from deploy.spec.plan import MEMCACHED, ClusterPlan, PlanError
+from deploy.spec.shape import resolve
 from tests.cluster.local import grapevine, kill_leftovers, launched, threaded_cache
 from tests.support.memcached import told_nodes
 

@@ -10,7 +10,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from deploy.drop_in.preset import preset_beside
+from deploy.drop_in.preset import PRESET
+from deploy.spec.settings import SharedSettings
 from tests.cluster.access import connect
 from tests.cluster.local import grapevine, running_cluster, up
 from tests.support.oracle import RedisServer
@@ -44,7 +45,7 @@ def fill(cluster):
 
 
 def test_pong_waits_for_the_data_of_all_shards(tmp_path):
-    with running_cluster(tmp_path, shards=2, replicas=0, settings=preset_beside(())) as cluster:
+    with running_cluster(tmp_path, shards=2, replicas=0, settings=SharedSettings.of(PRESET)) as cluster:
         port = cluster.router_port
         assert health(port) == "PONG"
         fill(cluster)
@@ -67,7 +68,7 @@ def test_pong_waits_for_the_data_of_all_shards(tmp_path):
 @needs(SYSTEM)
 def test_a_failover_and_a_sync_are_no_loading_and_monitors_see_the_replica(tmp_path):
     with (
-        running_cluster(tmp_path, shards=1, settings=preset_beside(())) as cluster,
+        running_cluster(tmp_path, shards=1, settings=SharedSettings.of(PRESET)) as cluster,
         client(cluster.router_port) as proxy,
     ):
         fill(cluster)

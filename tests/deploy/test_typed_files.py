@@ -8,7 +8,8 @@ import trio
 from deploy.access_options import password_file
 from deploy.kubernetes import pod
 from deploy.local.access.password import read_password, write_process_config
-from deploy.local.ports import PortTaken, check_ports
+from deploy.local.ports import check_ports
+from deploy.spec.listeners import PortTaken
 from deploy.spec.plan import ClusterPlan
 from manage.cli import StartupError, read_credentials
 from node import server as node

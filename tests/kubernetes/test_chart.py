@@ -21,7 +21,7 @@ from client.ports import free_ports
 from deploy.drop_in.preset import PRESET
 from deploy.helm import make_keys
 from deploy.helm.export import CHART, FILES, MANIFESTS, VALUES, HelmError, content, documents, render
-from deploy.spec.settings import by_key
+from deploy.spec.settings import SharedSettings
 from manage.kubernetes.kustomization import Object, build
 from node.config.config import Config
 from node.version import GRAPEVINE_VERSION
@@ -74,7 +74,7 @@ def test_drop_in_is_the_preset_of_up() -> None:
             each["spec"]["template"]["spec"] for each in objects.values() if each["kind"] == "StatefulSet"
         ]
         arguments = [word.removeprefix("--set=") for pod in pods for word in pod["containers"][0]["args"]]
-        return by_key([*Config.load(None, piped=data["grapevine.conf"]).shared(), *arguments])
+        return SharedSettings([*Config.load(None, piped=data["grapevine.conf"]).shared(), *arguments]).values
 
     assert (PRESET | {"router-proxy-port": "6378"}).items() <= settings("dropIn=true").items()
     changed = settings("dropIn=true,persistence.enabled=false,config.spread-databases=0")

@@ -10,7 +10,9 @@ import trio
 from client.ports import free_ports
 from client.topology import Address
 from deploy.local.ports import check_ports
-from deploy.spec.plan import ClusterPlan, sharing_settings
+from deploy.spec.arguments import sharing_settings
+from deploy.spec.plan import ClusterPlan
+from deploy.spec.settings import SharedSettings
 from gossip.topology import MemberView
 from node.config.config import Config, StartError
 from router.local_port import LocalPort
@@ -114,4 +116,6 @@ async def test_the_launcher_starts_while_the_old_server_has_the_port(tmp_path):
     node_port, router_port = free_ports(2)
     with socket.create_server(("127.0.0.1", 0)) as other:
         settings = (*DROP_IN[:2], f"router-local-port={other.getsockname()[1]}")
-        await check_ports(ClusterPlan(1, 0, node_port, router_port, tmp_path, settings=settings))
+        await check_ports(
+            ClusterPlan(1, 0, node_port, router_port, tmp_path, settings=SharedSettings(settings))
+        )

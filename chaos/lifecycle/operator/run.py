@@ -43,7 +43,6 @@ from client.errors import Failed
 from client.login import PASSWORD_VARIABLE, log_in_as
 from client.resp import ErrorReply, encode_command
 from deploy.local.record import existing_record
-from deploy.spec.settings import by_key
 from gossip.slots import slot_of
 from node.backups.local_backup import make_kept
 
@@ -280,7 +279,7 @@ class Operator:
         """No member tells it, so it comes from where the manual says."""
         if MEMBERS_PASSWORD not in word:
             return word
-        return word.replace(MEMBERS_PASSWORD, by_key(existing_record(self._cluster).settings)["masterauth"])
+        return word.replace(MEMBERS_PASSWORD, existing_record(self._cluster).settings.get("masterauth"))
 
     def _expanded(self, words: Sequence[str]) -> list[str]:
         self._directories += "NEW" in words

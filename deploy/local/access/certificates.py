@@ -21,7 +21,6 @@ from cryptography.x509.oid import NameOID
 from deploy.local.access.tls_files import member_file, tls_directory
 from deploy.spec.plan import ClusterPlan
 from node.cluster.announcement import announced, reachable
-from node.config.config import Config
 from node.network.listeners import addresses_for_members, addresses_to_bind
 
 Signer = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey  # Helm's templates make an RSA key
@@ -36,11 +35,12 @@ _OWN_EXTENSIONS: Final = (
 )  # fmt: skip
 
 
-def certify_cluster(plan: ClusterPlan, config: Config) -> None:
+def certify_cluster(plan: ClusterPlan) -> None:
     """As `make_certificates`, for all names and addresses of a local cluster. The user's own one stays."""
     if is_foreign(tls_directory(plan.directory) / "node.crt"):
         make_authority(plan.directory)
         return
+    config = plan.config
     bound = addresses_to_bind(config)
     names = [*plan.certified_hosts, announced(config, "node").host, reachable(bound), *bound]
     names += [*addresses_for_members(config), config.text("cluster-announce-hostname")]

@@ -10,6 +10,7 @@ from typing import NamedTuple, Self
 
 from client.call import call_ok
 from client.errors import Failed
+from client.ports import LOCAL_HOST
 from client.topology import Address
 from deploy.local.access.password import password_file
 from deploy.local.access.tls_files import ca_file, read_drop_in_tls
@@ -78,3 +79,8 @@ class ClientOptions(NamedTuple):
     @property
     def imports(self) -> str:
         return "import os; " if self.password else ""
+
+
+def at_host(host: str) -> str:
+    """The -h option of redis-cli; empty for the default host."""
+    return "" if host == LOCAL_HOST else f"-h {host} "

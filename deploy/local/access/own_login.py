@@ -1,12 +1,10 @@
 """Gives this process the login and TLS of a local cluster, from the files in its directory."""
 
-from collections.abc import Sequence
-from pathlib import Path
-
 from client.errors import Failed
 from client.login import MEMBER_USER, Login, log_in_as
-from deploy.local.access.password import read_password, shared_config
+from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import speak_as_in
+from deploy.spec.plan import ClusterPlan
 from node.config.config import ConfigError
 
 _keeps_login = False  # the user has named this process's login
@@ -18,17 +16,14 @@ def keep_login() -> None:
     _keeps_login = True
 
 
-def enter_own(directory: Path, settings: Sequence[str] = ()) -> None:
+def enter_own(plan: ClusterPlan) -> None:
     """Sets this process's login and TLS for a local cluster, from the files in its directory.
 
-    Args:
-        settings: the cluster's parameters, which may name another user and other certificates.
     Raises:
         ConfigError: a setting is wrong, or the CA cannot be used.
         OSError: the password cannot be read.
     """
-
-    config = shared_config(directory, settings)
+    directory, config = plan.directory, plan.config
     try:
         speak_as_in(directory, config)
     except (ValueError, Failed) as error:

@@ -9,41 +9,31 @@ users, and the credentials that nodes use with each other (masteruser, masteraut
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from node.config.config import Config, ConfigError
+from deploy.spec.plan import PROCESSES_CONF, ProcessesConf
+from deploy.spec.users import WITH_PASSWORD
+from node.config.config import ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_password_file, replace_file
 from node.config.config_text import parameter_line
 
 _BITS: Final = 256
 _OF_CLIENTS: Final = "password"
-_PARAMETERS: Final = ("masterauth", "requirepass")
 
 
 def own_config(directory: Path) -> Path:
     """The path of `processes.conf`, which exists only if the user or a managing program wrote it."""
-    return directory / "processes.conf"
+    return directory / PROCESSES_CONF
 
 
-def shared_config(directory: Path, settings: Sequence[str] = (), *, is_memcached: bool = False) -> Config:
-    """`processes.conf`, if there is one, and then the cluster's settings. Raises ConfigError."""
+def read_processes_conf(directory: Path) -> ProcessesConf:
+    """An unreadable one harms only a command that needs the configuration."""
     file = own_config(directory)
-    return Config.load(file if file.exists() else None, settings, is_memcached=is_memcached)
-
-
-def password_settings(directory: Path) -> list[str]:
-    """The password as `name=value`, for the logins that `processes.conf` leaves open. Raises OSError."""
-    if not (password := read_password(directory)):
-        return []
     try:
-        own = shared_config(directory)
-    except ConfigError:  # the process reports that, unless a later setting corrects it
-        own = Config.load(None)
-    if own.text("requirepass") or any(line.startswith("default ") for line in own.user_lines):
-        return []
-    return [f"{name}={password}" for name in _PARAMETERS if not own.text(name)]
+        return tuple(ConfigFile.read(file).lines) if file.exists() else ()
+    except UnreadableFile as reason:
+        return ConfigError(str(reason))
 
 
 def password_file(directory: Path, name: str = _OF_CLIENTS) -> Path:
@@ -81,7 +71,16 @@ def make_password(directory: Path, name: str = _OF_CLIENTS) -> None:
         OSError: it could not be written.
     """
     if not read_password(directory, name):
-        _write(password_file(directory, name), secrets.token_hex(_BITS // 8) + "\n")
+        write_password(directory, new_password(), name)
+
+
+def new_password() -> str:
+    return secrets.token_hex(_BITS // 8)
+
+
+def write_password(directory: Path, password: str, name: str = _OF_CLIENTS) -> None:
+    """Raises OSError."""
+    _write(password_file(directory, name), password + "\n")
 
 
 def write_process_config(directory: Path, password: str) -> Path:
@@ -92,7 +91,7 @@ def write_process_config(directory: Path, password: str) -> Path:
     """
     file = directory / "auth.conf"
     typed = password_file(directory.parent)
-    lines = [parameter_line(name, password) for name in _PARAMETERS]
+    lines = [parameter_line(name, password) for name in WITH_PASSWORD]
     if not file.exists():
         _write(file, "".join(f"{line}\n" for line in lines))
     elif typed.exists() and typed.stat().st_mtime_ns > file.stat().st_mtime_ns:
@@ -101,7 +100,7 @@ def write_process_config(directory: Path, password: str) -> Path:
             old = ConfigFile.read(file)
         except UnreadableFile:  # the process reports that when it starts
             return file
-        old.write([*lines, *(line for line in old.lines if line.partition(" ")[0] not in _PARAMETERS)])
+        old.write([*lines, *(line for line in old.lines if line.partition(" ")[0] not in WITH_PASSWORD)])
     return file
 
 

@@ -14,12 +14,12 @@ of a redis.conf (owner_tls.py) shows its owner's certificate in place of node.cr
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.ports import BUS_OFFSET
 from client.tls import as_member, speak_tls, trusting
+from deploy.spec.facts import DropInTls
 from node.config.json_record import read_json_record, write_json_record
 from node.config.tls_parameters import MEMBER_FILE
 
@@ -42,23 +42,11 @@ def member_file(directory: Path) -> Path:
     return tls_directory(directory).absolute() / "member.pem"
 
 
-@dataclass(frozen=True, slots=True)
-class DropInTls:
-    """What the last cold start has made of a redis.conf with a tls-port.
-
-    Attributes:
-        plain_port: the routers' port without TLS; 0 for none.
-        has_member_file: False while the members know each other by the owner's certificate.
-    """
-
-    plain_port: int
-    has_member_file: bool
-
-    def members_use(self, directory: Path, config: Config) -> str:
-        """The processes' `tls-member-file`, given the cluster's settings; '' for none."""
-        if MEMBER_FILE in config.given or not self.has_member_file:
-            return config.text(MEMBER_FILE)
-        return str(member_file(directory))
+def member_file_in_use(directory: Path, config: Config, drop_in: DropInTls | None) -> str:
+    """The processes' `tls-member-file`, given the cluster's configuration; '' for none."""
+    if drop_in is None or MEMBER_FILE in config.given or not drop_in.has_member_file:
+        return config.text(MEMBER_FILE)
+    return str(member_file(directory))
 
 
 def _drop_in_file(directory: Path) -> Path:
@@ -92,8 +80,7 @@ def speak_as_in(directory: Path, config: Config) -> None:
     if not ca_file(directory).exists():
         return
 
-    drop_in = read_drop_in_tls(directory)
-    if file := drop_in.members_use(directory, config) if drop_in else config.text(MEMBER_FILE):
+    if file := member_file_in_use(directory, config, read_drop_in_tls(directory)):
         is_yet_to_be_made = Path(file) == member_file(directory) and not Path(file).exists()
         speak_tls(trusting(str(ca_file(directory))) if is_yet_to_be_made else as_member(file))
         return

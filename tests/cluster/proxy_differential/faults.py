@@ -25,7 +25,7 @@ import redis
 
 from chaos.launching import ServerProcess
 from client.ports import free_ports
-from deploy.spec.plan import sharing_settings
+from deploy.spec.arguments import sharing_settings
 from gossip.slots import slot_of
 from node.engine.requests.reply import POLL_NAME
 from node.engine.structures.whole_databases import home_of

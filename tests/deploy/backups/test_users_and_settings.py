@@ -106,19 +106,24 @@ async def test_a_limit_is_judged_with_the_policy_that_comes_with_it(member):
     assert await call(member, "CONFIG GET maxmemory") == [b"maxmemory", tight["maxmemory"].encode()]
 
 
-async def test_a_drop_in_with_a_file_gets_the_settings_there_and_no_users(member, tmp_path, monkeypatch):
+async def test_a_drop_in_gets_the_harmless_settings_and_the_users_into_its_file(member, monkeypatch):
+    monkeypatch.setattr(module, "member_with_file", Mock(return_value=member))
+    monkeypatch.setattr(module, "write_to_file", write_to_file := AsyncMock())
     await check_users_last(member, {"shop": "on"})
-    monkeypatch.setattr(module, "directory_with_conf", AsyncMock(return_value=tmp_path))
-    monkeypatch.setattr(module, "write_to_conf", write_to_conf := AsyncMock())
-    await check_users_last(member, {})
-    with pytest.raises(Failed, match=r"nothing was changed.*\nuser shop on"):
-        await check_users_last(member, {"shop": "on"})
 
-    await apply_state(member, ClusterState(settings={"timeout": "777"}), Mock())
+    await apply_state(member, ClusterState({"shop": "on"}, settings={"timeout": "777"}), Mock())
     monkeypatch.setattr(module, "check_parameters", AsyncMock(return_value=["it evicts"]))
     with pytest.raises(Failed, match="it evicts"):
         await apply_state(member, ClusterState(settings={"maxmemory": "1"}), Mock())
-    write_to_conf.assert_called_once_with(tmp_path, {"timeout": "777"})
+    assert [each.args[1:] for each in write_to_file.call_args_list] == [({}, ["shop"]), ({"timeout": "777"},)]
+
+
+async def test_a_drop_in_with_an_aclfile_gets_no_users(member, monkeypatch):
+    monkeypatch.setattr(module, "member_with_file", Mock(return_value=member))
+    monkeypatch.setattr(module, "parameters", AsyncMock(return_value={"aclfile": "/users.acl"}))
+    await check_users_last(member, {})
+    with pytest.raises(Failed, match=r"/users.acl, so nothing was changed.*\nuser shop on"):
+        await check_users_last(member, {"shop": "on"})
 
 
 async def test_the_file_of_another_server_has_no_users_or_settings():

@@ -8,12 +8,13 @@ import pytest
 
 from client.ports import BUS_OFFSET, COUNT, FIRST, free_ports
 from client.topology import EndpointPorts
-from deploy.local.ports import PortTaken, check_ports, choose_router_port
+from deploy.local.ports import check_ports
 from deploy.local.record import ClusterRecord, write_record
+from deploy.spec.listeners import PortTaken
+from deploy.spec.options import NO_ROUTER
 from deploy.spec.plan import ClusterPlan, PlanError
-from deploy.spec.settings import by_key
-from deploy.spec.shape import NO_ROUTER, UpOptions, find_router_port, resolve, with_free_ports
 from tests.cluster.local import grapevine
+from tests.support.specs import Machine, planned, settings
 
 HERE = Path("/somewhere")
 
@@ -29,46 +30,41 @@ HERE = Path("/somewhere")
     ],
 )
 def test_a_later_start_changes_only_the_settings_that_it_names(changes, differences) -> None:
-    first = resolve(UpOptions(HERE, settings=("appendonly=yes", "requirepass=old")), None, 6379)
-    later = resolve(UpOptions(HERE, settings=changes), first, 6379)
-    assert by_key(later.settings) == {"appendonly": "yes", "requirepass": "old"} | differences
+    first = planned(settings=("appendonly=yes", "requirepass=old"))
+    assert planned(first, settings=changes).settings.values == first.settings.values | differences
 
 
 def test_a_record_with_parameters_that_are_refused_now_can_be_read() -> None:
-    old = ClusterRecord(1, 0, 7000, 0, settings=("port=1",))
+    old = ClusterRecord(1, 0, 7000, 0, settings=settings("port=1"))
     assert old.plan(HERE).settings == ("port=1",)
     with pytest.raises(PlanError, match="each process has its own"):
-        resolve(UpOptions(HERE, settings=("Port=1",)), None, 6379)
+        planned(settings=("Port=1",))
+
+
+def shape_of(plan: ClusterPlan) -> tuple[int, ...]:
+    return plan.shards, plan.replicas, plan.port, plan.router_port
 
 
 def test_omitted_options_get_their_defaults() -> None:
-    assert resolve(UpOptions(HERE), None, 6380) == ClusterRecord(3, 1, 7000, 6380)
-    assert resolve(UpOptions(HERE, 5, 0, 8000, 9000), None, 6380) == ClusterRecord(5, 0, 8000, 9000)
-    assert resolve(UpOptions(HERE, router_port=NO_ROUTER), None, 6380).router_port == NO_ROUTER
+    assert shape_of(planned(machine=Machine({6379}))) == (3, 1, 7000, 6380)
+    assert shape_of(planned(shards=5, replicas=0, port=8000, router_port=9000)) == (5, 0, 8000, 9000)
+    assert planned(router_port=NO_ROUTER).router_port == NO_ROUTER
 
 
 def test_a_second_start_takes_its_shape_from_the_record() -> None:
-    known = ClusterRecord(5, 2, 8000, 9000, formed=True)
-    assert resolve(UpOptions(HERE), known, 9000) == known
-    assert resolve(UpOptions(HERE, 5, 2, 8000), known, 9001) == ClusterRecord(5, 2, 8000, 9001, formed=True)
-    assert resolve(UpOptions(HERE), ClusterRecord(5, 2, 8000, NO_ROUTER), 6379).router_port == NO_ROUTER
-    assert (
-        resolve(UpOptions(HERE, router_port=6400), ClusterRecord(5, 2, 8000, NO_ROUTER), 6379).router_port
-        == 6400
-    )
+    known = planned(shards=5, replicas=2, port=8000, router_port=9000)
+    assert planned(known) == planned(known, shards=5, replicas=2, port=8000) == known
+    assert shape_of(planned(known, machine=Machine({9000}))) == (5, 2, 8000, 6379)
+
+    without_router = planned(router_port=NO_ROUTER)
+    assert planned(without_router).router_port == NO_ROUTER
+    assert planned(without_router, router_port=6400).router_port == 6400
 
 
-@pytest.mark.parametrize(
-    ("requested", "option"),
-    [
-        (UpOptions(HERE, shards=4), "--shards 4"),
-        (UpOptions(HERE, replicas=0), "--replicas 0"),
-        (UpOptions(HERE, port=1), "--port 1"),
-    ],
-)
-def test_another_shape_than_the_directory_holds_is_refused(requested: UpOptions, option: str) -> None:
-    with pytest.raises(PlanError, match=f"^{option}: the cluster in /somewhere has"):
-        resolve(requested, ClusterRecord(5, 2, 8000, 9000), 6379)
+@pytest.mark.parametrize(("option", "value"), [("shards", 4), ("replicas", 0), ("port", 1)])
+def test_another_shape_than_the_directory_holds_is_refused(option: str, value: int) -> None:
+    with pytest.raises(PlanError, match=f"^--{option} {value}: the cluster in /somewhere has"):
+        planned(ClusterPlan(5, 2, 8000, 9000, HERE), **{option: value})
 
 
 async def test_free_ports_are_fine() -> None:
@@ -95,7 +91,7 @@ async def test_a_taken_port_is_named(kind: socket.SocketKind, offset: int, who: 
 
 async def test_a_taken_sentinel_port_is_named_before_anything_starts() -> None:
     node, router, sentinel = free_ports(3)
-    plan = ClusterPlan(1, 0, node, router, HERE, settings=(f"sentinel-port={sentinel}",))
+    plan = ClusterPlan(1, 0, node, router, HERE, settings=settings(f"sentinel-port={sentinel}"))
     with socket.create_server(("127.0.0.1", sentinel)):
         await check_ports(plan, running={f"router-{router}"})
         with pytest.raises(PortTaken, match=f"^port {sentinel} is taken .* for Sentinel clients"):
@@ -103,8 +99,7 @@ async def test_a_taken_sentinel_port_is_named_before_anything_starts() -> None:
 
 
 def test_the_router_gets_no_port_whose_bus_is_a_nodes_port() -> None:
-    # Whatever is taken on this machine: with the bus on port + 10000 none of these is possible.
-    assert choose_router_port(range(16_379, 16_385)) not in range(6_379, 6_385)
+    assert planned(port=16_379).router_port == 6385
 
 
 @pytest.mark.parametrize("port", [6379, 7000, 9000, 15_000, 25_000])
@@ -117,16 +112,10 @@ def test_the_router_gets_no_port_whose_bus_is_a_nodes_port() -> None:
         lambda port: {"cluster_mode": False, "settings": (f"sentinel-port={port}",)},
     ],
 )
-def test_port_0_keeps_clear_of_a_named_port(given, port, monkeypatch) -> None:
+def test_port_0_keeps_clear_of_a_named_port(given, port) -> None:
     # The first block that is drawn has that port, or is as far from it as a bus port.
-    starts = iter([FIRST + (port - FIRST) % BUS_OFFSET - 2, FIRST])
-
-    def reserve_ports(count: int) -> range:
-        start = next(starts)
-        return range(start, start + count)
-
-    monkeypatch.setattr("deploy.spec.shape.reserve_ports", reserve_ports)
-    ports = ports_of_any_port(given(port))
+    machine = Machine(blocks=[FIRST + (port - FIRST) % BUS_OFFSET - 2, FIRST])
+    ports = ports_of_any_port(given(port) | {"machine": machine})
     ports.remove(port)
     assert all(FIRST <= each < FIRST + 100 for each in ports)
 
@@ -146,9 +135,8 @@ def test_port_0_chooses_every_port(given: dict, count: int) -> None:
 
 
 def ports_of_any_port(given: dict) -> list[int]:
-    record = resolve(with_free_ports(UpOptions(HERE, port=0, **given)), None, NO_ROUTER)
-    plan = record.plan(HERE)
-    endpoints = record.endpoints.ports() if record.endpoints else ()
+    plan = planned(port=0, **given)
+    endpoints = plan.endpoints.ports() if plan.endpoints else ()
     ports = [port for port in (*plan.node_ports, *plan.router_ports, plan.memcached_port, *endpoints) if port]
     assert len(set(ports)) == len(ports)
     return ports
@@ -157,13 +145,11 @@ def ports_of_any_port(given: dict) -> list[int]:
 @pytest.mark.parametrize("given", [{"replicas": -1}, {"port": 70_000}, {"port": 60_000}, {"port": -9}])
 def test_an_impossible_group_is_refused_before_a_port_is_searched(given) -> None:
     with pytest.raises(PlanError, match=f"--{next(iter(given))}"):
-        find_router_port(UpOptions(HERE, cluster_mode=False, **given), None, ())
+        planned(cluster_mode=False, **given)
 
 
 def test_the_router_leaves_a_requested_port_to_its_endpoint() -> None:
-    ports = free_ports(4)
-    options = UpOptions(HERE, port=ports[0], cluster_mode=False, endpoints=EndpointPorts(primary=ports[2]))
-    assert find_router_port(options, None, ()) == ports[3]
+    assert planned(port=7000, cluster_mode=False, endpoints=EndpointPorts(primary=7002)).router_port == 7003
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ import redis
 from client.login import MEMBER_USER
 from client.ports import free_ports
 from deploy.cli import main
-from deploy.spec.settings import settings_of
+from deploy.spec.settings import SharedSettings
 from node.acl.rules import password_digest
 from node.config.config import Config
 from tests.cluster.local import grapevine
@@ -19,15 +19,15 @@ def test_up_applies_a_config_file_to_all_processes(
 ) -> None:
     seen = []
     monkeypatch.setattr(
-        "deploy.launch.run.up",
-        lambda requested, _screen, detach: seen.append(requested.settings) or 0,
+        "deploy.commands.up.up",
+        lambda requested, _screen, detach: seen.append((requested.file.lines, requested.settings)) or 0,
     )
     file = tmp_path / "redis.conf"
     file.write_text("rdma-port 1\nport 6379\ndaemonize yes\ntimeout 5\n")
     assert main(["up", "--config", str(file)]) == 1
     assert f"{file}:1: rdma-port: " in capsys.readouterr().err
     assert main(["up", "--config", str(file), "--set", "rdma-port=0"]) == 0
-    assert seen == [("timeout=5", "rdma-port=0", "rdma-port=0")]
+    assert seen == [(("timeout=5",), ("rdma-port=0",))]
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_up_applies_a_config_file_to_all_processes(
 )
 def test_a_user_line_is_kept_unless_it_changes_nothing(text: str, kept: bool) -> None:
     config = Config.load(None, piped=text)
-    users = settings_of(config)[len(config.shared()) :]
+    users = SharedSettings.in_file(config)[len(config.shared()) :]
     assert len(Config.load(None, users).user_lines) == kept
     assert ">" not in "".join(users)
 

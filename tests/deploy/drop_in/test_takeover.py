@@ -14,9 +14,9 @@ from deploy.drop_in import survey
 from deploy.drop_in.former_data import put_back
 from deploy.drop_in.preset import preset_beside
 from deploy.drop_in.takeover import Takeover
+from deploy.launch.read import read_given_file
 from deploy.local.life import Stage
 from deploy.local.record import ClusterRecord, read_record, write_record
-from deploy.spec.shape import UpOptions
 from node.config.config import Config, StartError
 from node.persistence.after_drop_in import LABEL_FIELD, check_after_drop_in
 from node.persistence.redis_files import RedisFiles, digest_of, folder_digest
@@ -25,8 +25,9 @@ from tests.cluster.asking import last
 from tests.support.dump_files import rdb
 from tests.support.oracle import RedisServer
 from tests.support.peers import SYSTEM, needs
+from tests.support.specs import facts_of, settings
 
-RECORD = ClusterRecord(1, 0, 7000, 6379, settings=preset_beside(()), formed=True)
+RECORD = ClusterRecord(1, 0, 7000, 6379, settings=preset_beside(settings()), formed=True)
 
 
 class Home:
@@ -50,15 +51,16 @@ class Home:
         (self.log / f"{name}.manifest").write_text(f"file {name}.1.base.rdb seq 1 type b\n")
 
     def prepare(self, *restore):
-        options = UpOptions(self.directory, drop_in=True, config_file=self.conf, restore=restore)
         known = read_record(self.directory)
-        takeover = Takeover(options, known, Stage.CREATING if known is None else Stage.STARTING)
+        options = {"drop_in": True, "file": read_given_file(self.conf, settings()), "restore": restore}
+        facts = facts_of(known and known.plan(self.directory), directory=self.directory, **options)
+        takeover = Takeover(facts, known, Stage.CREATING if known is None else Stage.STARTING)
 
         plan = RECORD.plan(self.directory)
         (self.directory / "node-7000").mkdir(parents=True, exist_ok=True)
         write_record(self.directory, RECORD)
         with ExitStack() as stack:
-            takeover.open(plan, plan.config(), self.cluster.reporter, stack)
+            takeover.open(plan, self.cluster.reporter, stack)
             takeover.prepare(plan, self.cluster.reporter)
         return takeover
 
@@ -162,9 +164,9 @@ def test_a_directory_may_move_but_its_copy_is_refused(home):
         home.start()
 
     shutil.rmtree(first)
-    assert survey.marked_directory(home.conf, ()) is None
+    assert survey.marked_directory(Config.load(home.conf)) is None
     home.start()
-    assert survey.marked_directory(home.conf, ()) == home.directory
+    assert survey.marked_directory(Config.load(home.conf)) == home.directory
 
     shutil.rmtree(home.directory)
     with pytest.raises(Failed, match="which is gone"):
@@ -176,7 +178,7 @@ def test_a_copy_of_a_folder_with_both_directories_is_on_its_own(home):
     home.start()
     home.data = shutil.copytree(home.data, home.data.with_name("copy"))
     home.configure()
-    assert survey.marked_directory(home.conf, ()) == home.data / ".cluster"
+    assert survey.marked_directory(Config.load(home.conf)) == home.data / ".cluster"
 
 
 def test_an_unfinished_restore_gives_the_nodes_their_files_back(home):

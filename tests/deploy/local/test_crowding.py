@@ -9,7 +9,9 @@ import trio
 
 from deploy.local.access.password import own_config
 from deploy.local.crowding import crowded_settings, until_caught_up, usable_cores
+from deploy.local.process_command import with_present_conf
 from deploy.spec.plan import SHARDS_MAX, ClusterPlan
+from deploy.spec.settings import SharedSettings
 from node.cluster.gossip_config import gossip_config
 from node.config.config import Config
 
@@ -25,9 +27,9 @@ def test_only_a_crowded_machine_gets_other_timings_and_nodes_accept_them(tmp_pat
 def test_the_users_timings_win(tmp_path: Path) -> None:
     plan = ClusterPlan(90, 1, 7000, 0, tmp_path)
     assert crowded_settings(plan, 2)
-    assert crowded_settings(replace(plan, settings=("lease-ms=1000",)), 2) == []
+    assert crowded_settings(replace(plan, settings=SharedSettings(("lease-ms=1000",))), 2) == []
     own_config(tmp_path).write_text("\nprobe-interval-ms 400\n")
-    assert crowded_settings(plan, 2) == []
+    assert crowded_settings(with_present_conf(plan), 2) == []
 
 
 def test_the_launcher_waits_while_its_processes_keep_the_cores_busy() -> None:

@@ -26,6 +26,7 @@ from deploy.local.process_command import process_words
 from deploy.local.record import ClusterRecord, read_record
 from deploy.processes import identify, is_alive, send_signal
 from deploy.spec.plan import ClusterPlan, ProcessPlan
+from deploy.spec.settings import SharedSettings
 from node.server import build_parser, load_config
 from tests.support.waiting import until
 
@@ -167,7 +168,7 @@ async def test_a_start_waits_while_a_node_reads_its_files(tmp_path: Path, monkey
 def test_the_generated_password_applies_beside_processes_conf(tmp_path, text, settings, passwords) -> None:
     own_config(tmp_path).write_text(text)
     password_file(tmp_path).write_text("made")
-    plan = ClusterPlan(1, 0, 7000, 0, tmp_path, settings=settings)
+    plan = ClusterPlan(1, 0, 7000, 0, tmp_path, settings=SharedSettings(settings))
     words = process_words(plan, next(plan.nodes()))
     config = load_config(build_parser().parse_args(words[1:]))
     assert (config.text("requirepass"), config.text("masterauth")) == passwords

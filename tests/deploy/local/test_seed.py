@@ -5,6 +5,7 @@ import pytest
 from deploy.local.encryption_key import encryption_key, make_encryption_key
 from deploy.local.seed import choose_seed
 from deploy.spec.plan import ClusterPlan
+from deploy.spec.settings import SharedSettings
 from gossip.former_members import LEAP
 from gossip.saved_state import SavedState
 from gossip.state import STATE_FILE, StateDirectory
@@ -34,7 +35,7 @@ def test_the_seed_is_the_first_member(tmp_path, states, chosen, key):
     home = tmp_path if key == "generated" else tmp_path / "elsewhere"
     keys = None if key == "none" else new_keys(home)
     settings = (f"encryption-key-file={encryption_key(home)}",) * (key == "chosen")
-    plan = ClusterPlan(3, 0, 7000, 0, tmp_path, settings=settings)
+    plan = ClusterPlan(3, 0, 7000, 0, tmp_path, settings=SharedSettings(settings))
     for node, state in zip(plan.nodes(), states.split(), strict=True):
         own_keys = new_keys(tmp_path / "foreign") if state == "foreign" else keys
         with StateDirectory(plan.process_directory(node), own_keys) as directory:

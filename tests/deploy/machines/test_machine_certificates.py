@@ -11,7 +11,6 @@ from deploy.cli import main
 from deploy.local.access import certificates
 from deploy.local.access.own_certificate import foreign_notes
 from deploy.spec.plan import ClusterPlan
-from node.config.config import Config
 
 ETC, CA = Path("cluster/containers"), Path("cluster/tls/ca.crt")
 CERTIFICATE, KEY = ETC / "node.crt", ETC / "node.key"
@@ -131,6 +130,6 @@ def test_up_keeps_the_users_certificate_and_names_its_flaws(tmp_path):
     file.parent.mkdir()
     assert openssl("req", "-x509", *NEW_KEY, key, "-out", file, "-subj", "/CN=own")
     before = file.read_bytes()
-    certificates.certify_cluster(ClusterPlan(1, 0, 7000, 6379, tmp_path), Config.load(None))
+    certificates.certify_cluster(ClusterPlan(1, 0, 7000, 6379, tmp_path))
     assert file.read_bytes() == before
     assert "do not trust" in foreign_notes(file.parent, ())[-1]

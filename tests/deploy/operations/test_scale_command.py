@@ -14,12 +14,13 @@ from client.topology import Address
 from deploy.cli import main
 from deploy.local.access.certificates import make_certificates
 from deploy.local.node_directory import clear_directory
-from deploy.local.record import ClusterRecord, read_record, write_record
+from deploy.local.record import ClusterRecord, existing_record, read_record, write_record
 from deploy.local.reshaping import shape_of
 from deploy.operations.scale_local import _Scaling, ports_for_new_nodes, resize, scaling_alone
 from deploy.operations.scale_memcached import _announce_nodes
 from deploy.processes import identify
 from deploy.spec.plan import ClusterPlan
+from deploy.spec.settings import SharedSettings
 from gossip.shape import Shape
 from node.lifecycle.stop_mark import is_stopping
 from tests.cluster.local import grapevine, running_cluster
@@ -39,7 +40,9 @@ def test_the_nodes_for_new_shards_do_not_count_as_replicas(spares, shards, repli
 
 def test_a_new_node_avoids_the_http_port_that_the_router_has(tmp_path):
     ports = free_ports(6)
-    plan = ClusterPlan(1, 0, ports[0], 0, tmp_path, settings=("http-port=0", f"http-port={ports[3]}"))
+    plan = ClusterPlan(
+        1, 0, ports[0], 0, tmp_path, settings=SharedSettings(("http-port=0", f"http-port={ports[3]}"))
+    )
     with socket.create_server(("127.0.0.1", ports[4])):
         assert ports_for_new_nodes(plan, 1) == [ports[2]]
 
@@ -104,7 +107,7 @@ def memcached_record(directory, port, **more):
 
 def test_a_new_memcached_node_avoids_a_taken_http_port(tmp_path, capsys):
     ports = free_ports(8)
-    scale = memcached_record(tmp_path, ports[0], settings=(f"http-port={ports[4]}",))
+    scale = memcached_record(tmp_path, ports[0], settings=SharedSettings((f"http-port={ports[4]}",)))
     with socket.create_server(("127.0.0.1", ports[6])):
         assert main([*scale, "--nodes", "3"]) == 0
     assert f"node-{ports[3]} start" in capsys.readouterr().out
@@ -168,7 +171,7 @@ async def test_the_certificate_names_the_address_of_every_new_node(tmp_path):
     write_record(tmp_path, ClusterRecord(63, 0, 7000, 0, host="127.1.0.1"))
     make_certificates(tmp_path, ())
     with pytest.raises(Failed, match="no launcher supervises"):
-        await resize(tmp_path, Shape(64, 0), range(7001, 7065))
+        await resize(existing_record(tmp_path).plan(tmp_path), Shape(64, 0), range(7001, 7065))
     certificate = x509.load_pem_x509_certificate((tmp_path / "tls/node.crt").read_bytes())
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert {f"127.1.0.{number}" for number in range(1, 66)} <= {str(each.value) for each in names}

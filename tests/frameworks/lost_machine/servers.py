@@ -16,6 +16,7 @@ from client.call import call_ok, promote
 from client.ports import LOCAL_HOST
 from client.topology import Address, parse_info
 from deploy.drop_in.preset import preset_beside
+from deploy.spec.settings import SharedSettings
 from tests.frameworks.lost_machine.roles import Entrance
 
 NODE_PORT: Final = 7000
@@ -85,7 +86,7 @@ class Servers:
     async def start_drop_in(self, program: Sequence[str], settings: Sequence[str]) -> None:
         """Starts it. The machine that its Sentinel ports name becomes the victim."""
         nodes = self._cluster.nodes = self._at(NODE_PORT)
-        shared = (*preset_beside(settings), "protected-mode=no", *settings)
+        shared = (*preset_beside(SharedSettings(settings)), "protected-mode=no", *settings)
 
         def add(kind: str, address: Address, *own: str) -> None:
             words = [kind, "--port", str(address.port), "--dir", str(self._cluster.home(address))]

@@ -1,16 +1,23 @@
 """A change of several users is completed, or changes nothing."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
 import pytest
 import trio
 
-from deploy.local.user_edits import UserEdits
+from deploy.local.user_edits import UserVotes
+from deploy.spec.facts import AclFile
 from deploy.spec.plan import ClusterPlan
+from deploy.spec.settings import SharedSettings
+from deploy.spec.users import find_user_edits
 from gossip.register import ChangeRefused, NoMajority
 from node.acl.rules import RuleError
+from node.acl.user_lines import read_aclfile
+from node.acl.users_record import read_users_record
 from tests.node.acl.parts import Member, valid_passwords
+from tests.support.specs import facts_of
 
 NAMES = ("added", "edited", "overridden")
 BEFORE, LOADED = ["c", "a", "ac"], ["", "b", "a"]
@@ -24,8 +31,8 @@ class Loader(Member):
     def __init__(self, folder):
         self.file = folder / "acl"
         self.file.write_text("user edited on >a\nuser overridden on >a\n")
-        self.plan = ClusterPlan(1, 1, 7000, 6379, folder, settings=(f"aclfile={self.file}",))
-        UserEdits(self.plan, None, (), ()).finish()
+        self.plan = ClusterPlan(1, 1, 7000, 6379, folder, settings=SharedSettings((f"aclfile={self.file}",)))
+        UserVotes(folder, self.find_edits(None)).finish()
         super().__init__(*self.plan.settings, members="a")
         self.node.users.siblings = SimpleNamespace(directory=folder)
         self.has_failed = trio.Event()
@@ -33,6 +40,13 @@ class Loader(Member):
         self.decide(added="on >c", overridden="on >a >c")
         self.users.apply_register()
         self.file.write_text("user edited on >b\nuser overridden on >a\n")
+
+    def find_edits(self, known):
+        aclfiles = {str(self.file): AclFile(str(self.file), tuple(read_aclfile(self.file)))}
+        facts = replace(
+            facts_of(known), aclfiles=aclfiles, users_record=read_users_record(self.plan.directory)
+        )
+        return find_user_edits(facts, self.plan, "", SharedSettings(), SharedSettings())
 
     async def propose(self, register, change):
         if self.votes_left or self.outcome == "passed":
@@ -54,7 +68,7 @@ class Loader(Member):
         return [valid_passwords(self.node, name) for name in NAMES]
 
     def edits_at_start(self):
-        return UserEdits(self.plan, self.plan.settings, (), ()).names
+        return self.find_edits(self.plan).names
 
 
 @pytest.fixture

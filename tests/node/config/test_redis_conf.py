@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from deploy.spec.settings import settings_of
+from deploy.spec.settings import SharedSettings
 from node.acl.users import Users
 from node.config.config import Config, ConfigError, SetError
 from node.config.module_parameters import MODULE_PARAMETERS
@@ -317,7 +317,7 @@ def test_words_end_where_redis_ends_them(source: str, tmp_path: Path) -> None:
 
     config = Config.load(None, piped=text) if source == "piped" else Config.load(tmp_path / "redis.conf")
     if source == "launcher":
-        config = Config.load(None, settings_of(config))
+        config = Config.load(None, SharedSettings.in_file(config))
     if source == "rewritten":
         config = Config.load(None, piped="\n".join(config.lines(["masterauth"])))
     ours = Ours()

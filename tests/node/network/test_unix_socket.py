@@ -10,7 +10,9 @@ import pytest
 import redis
 import trio
 
-from deploy.spec.plan import ClusterPlan, node_arguments
+from deploy.spec.arguments import node_arguments
+from deploy.spec.plan import ClusterPlan
+from deploy.spec.settings import SharedSettings
 from node.config.config import Config, StartError
 from node.network.unix_socket import listening_at_path
 from node.server import Node
@@ -84,7 +86,7 @@ def test_a_member_needs_a_port(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("router_port", "owner"), [(6379, 6379), (0, 7000)])
 def test_one_process_of_a_local_cluster_gets_the_socket(tmp_path: Path, router_port: int, owner: int) -> None:
-    plan = ClusterPlan(2, 1, 7000, router_port, tmp_path, settings=("unixsocket=/s",))
+    plan = ClusterPlan(2, 1, 7000, router_port, tmp_path, settings=SharedSettings(("unixsocket=/s",)))
     assert [each.port for each in plan.processes() if "unixsocket=/s" in node_arguments(plan, each)] == [
         owner
     ]

@@ -1,14 +1,16 @@
-"""What the edits of a redis.conf make of a drop-in's settings."""
+"""What the edits of a file make of a cluster's settings."""
 
 from random import Random
 
 import pytest
 
-from deploy.drop_in.preset import PRESET, preset_beside
-from deploy.spec.edits import by_key, describe_changes, follow_edits, overriding_keys
+from deploy.drop_in.preset import PRESET
+from deploy.spec import edits
+from deploy.spec.edits import describe_changes, overriding_keys
+from deploy.spec.facts import FollowedFile
 from deploy.spec.hiding import Stored, hiding_warnings
+from deploy.spec.settings import SharedSettings
 from node.acl.rules import Account, CommandCatalogue
-from router.conf_record import ConfRecord
 from tests.support.seeds import seeds
 
 LINES = (("save=", "save=1 1"), ("hz=5", "hz=7"), ("user=bob on", "user=bob off"), ("user=eve on",))
@@ -16,16 +18,25 @@ GUARDS = ("requirepass=old", "aclfile=/users", "user=default on #00 +@all", "use
 
 
 def recorded(lines, **marks):
-    return ConfRecord("/redis.conf", lines, {}, **marks)
+    return FollowedFile("/redis.conf", SharedSettings(lines), **marks)
+
+
+def follow_edits(settings, last, lines, typed=(), **facts):
+    given = (SharedSettings(settings), last, SharedSettings(lines), SharedSettings(typed))
+    return edits.follow_edits(*given, preset=PRESET, **facts)
+
+
+def values(settings):
+    return SharedSettings(settings).values
 
 
 @pytest.mark.parametrize("seed", seeds(5))
 def test_any_edits_end_where_a_first_start_would_begin(seed):
-    rng, settings, earlier = Random(seed), (*preset_beside(()), "timeout=9"), []
+    rng, settings, earlier = Random(seed), (*SharedSettings.of(PRESET), "timeout=9"), []
     for _ in range(20):
         lines = [rng.choice(each) for each in LINES if rng.random() < 0.5]
         settings = follow_edits(settings, recorded(earlier), lines).settings
-        assert by_key(settings) == PRESET | {"timeout": "9"} | by_key(lines)
+        assert values(settings) == PRESET | {"timeout": "9"} | values(lines)
         earlier = lines
 
 
@@ -40,7 +51,7 @@ def test_any_edits_end_where_a_first_start_would_begin(seed):
     ],
 )
 def test_a_set_holds_until_its_line_is_edited(earlier, lines, value):
-    assert by_key(follow_edits([*earlier, "hz=7"], recorded(earlier), lines).settings).get("hz") == value
+    assert values(follow_edits([*earlier, "hz=7"], recorded(earlier), lines).settings).get("hz") == value
 
 
 def test_a_rewritten_line_is_no_longer_overridden():
@@ -58,15 +69,15 @@ def test_a_held_edit_takes_effect_once_nothing_holds_it():
 @pytest.mark.parametrize("lines", [[], ["requirepass="], ["user=default on nopass +@read"]])
 def test_an_edit_never_drops_a_password(guard, lines):
     edited = follow_edits([guard], recorded([guard]), lines)
-    assert by_key([guard]).items() <= by_key(edited.settings).items()
-    assert edited.held.keys() == by_key([guard]).keys()
+    assert values([guard]).items() <= values(edited.settings).items()
+    assert edited.held.keys() == values([guard]).keys()
 
 
 @pytest.mark.parametrize("guard", GUARDS)
 def test_another_password_may_replace_it_and_is_not_shown(guard):
     edited = follow_edits([guard], recorded([guard]), ["requirepass=hush"])
     assert edited.settings == ("requirepass=hush",)
-    assert "hush" not in str(list(describe_changes(by_key([guard]), by_key(edited.settings))))
+    assert "hush" not in str(list(describe_changes(values([guard]), values(edited.settings), PRESET)))
 
 
 @pytest.mark.parametrize(
@@ -77,8 +88,11 @@ def test_what_finds_the_data_stays(line):
 
 
 def test_settings_of_unknown_origin_are_named():
-    settings = (*preset_beside(()), "masterauth=x", "hz=5", "timeout=9", "user=bob on")
-    assert overriding_keys(settings, ["hz=5"]) == ["timeout", "user bob"]
+    settings = (*SharedSettings.of(PRESET), "masterauth=x", "hz=5", "timeout=9", "user=bob on")
+    assert overriding_keys(SharedSettings(settings), SharedSettings(["hz=5"]), PRESET) == [
+        "timeout",
+        "user bob",
+    ]
 
 
 @pytest.mark.parametrize("seed", seeds(3))
@@ -120,4 +134,4 @@ def test_an_edit_that_hides_keys_is_held_and_such_an_option_is_named(old, new, s
     edited = follow_edits([old], recorded([old]), [new], stored=stored)
     assert edited.settings == (old if hides else new,)
     assert not follow_edits([old], recorded([old]), [], [new], stored=stored).held
-    assert len(hiding_warnings(by_key([old]), by_key([new]), stored)) == hides
+    assert len(hiding_warnings(SharedSettings([old]), SharedSettings([new]), stored)) == hides

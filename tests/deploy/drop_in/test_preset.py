@@ -1,26 +1,28 @@
 """What --drop-in makes of the other options, in `up` and `setup`."""
 
-from pathlib import Path
-
 import pytest
 
 from client.topology import EndpointPorts
-from deploy.drop_in.preset import PRESET, port_of_redis, with_preset
+from deploy.drop_in.preset import PRESET, port_of_redis
 from deploy.spec.plan import PlanError
-from deploy.spec.settings import by_key
-from deploy.spec.shape import UpOptions, resolve
+from deploy.spec.settings import SharedSettings
 from node.config.config import Config
 from tests.cluster.local import grapevine
+from tests.support.specs import planned
 
 
 def wanted(known=None, *, drop_in=True, **options):
-    return resolve(with_preset(UpOptions(Path("none"), drop_in=drop_in, **options), known), known, 6400)
+    return planned(known, drop_in=drop_in, **options)
+
+
+def preset_in(plan):
+    return plan.settings.only(PRESET).values
 
 
 def test_the_users_options_win():
-    assert (wanted().shards, wanted().replicas, by_key(wanted().settings)) == (1, 1, PRESET)
+    assert (wanted().shards, wanted().replicas, preset_in(wanted())) == (1, 1, PRESET)
     changed = wanted(shards=2, settings=("save=",))
-    assert (changed.shards, by_key(changed.settings)) == (2, PRESET | {"save": ""})
+    assert (changed.shards, preset_in(changed)) == (2, PRESET | {"save": ""})
 
 
 @pytest.mark.parametrize("drop_in", [True, False])
@@ -49,7 +51,7 @@ def test_contradictions_are_refused(options, reason):
 def test_the_sentinel_port_is_kept_until_another_is_named():
     known = wanted(endpoints=EndpointPorts(sentinel=26379))
     moved = wanted(known, drop_in=False, endpoints=EndpointPorts(sentinel=26380))
-    ports = [by_key(each.settings)["sentinel-port"] for each in (known, wanted(known), moved)]
+    ports = [each.settings.get("sentinel-port") for each in (known, wanted(known), moved)]
     assert ports == ["26379", "26379", "26380"]
 
 
@@ -68,7 +70,7 @@ def test_setup_gives_the_preset_only_to_a_new_cluster(tmp_path):
     assert "--shards 1 --replicas 1" in setup("new", "--drop-in", "--set", "save=60 1").stdout
     assert setup("new", "--drop-in").returncode == 0
     [router] = (tmp_path / "new/containers").glob("*6379.conf")
-    assert (PRESET | {"save": "60 1"}).items() <= by_key(Config.load(router).shared()).items()
+    assert (PRESET | {"save": "60 1"}).items() <= SharedSettings(Config.load(router).shared()).values.items()
 
     assert setup("old").returncode == 0
     assert "made without it" in setup("old", "--drop-in").stderr

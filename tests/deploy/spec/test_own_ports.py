@@ -6,10 +6,12 @@ from dataclasses import replace
 import pytest
 
 from deploy.local.record import ClusterRecord, read_record, write_record
-from deploy.spec.own_ports import own_ports_for, with_routers
-from deploy.spec.plan import PlanError, node_arguments
+from deploy.spec.arguments import node_arguments
+from deploy.spec.own_ports import with_router_count, with_routers_at_start
+from deploy.spec.plan import PlanError
+from tests.support.specs import Machine, settings
 
-ONE = ClusterRecord(1, 1, 7000, 6379, settings=("http-port=8000", "unixsocket=/run/cache"))
+ONE = ClusterRecord(1, 1, 7000, 6379, settings=settings("http-port=8000", "unixsocket=/run/cache"))
 THREE = replace(ONE, own_ports=(6400, 6401, 6402))
 
 
@@ -47,17 +49,18 @@ def test_only_several_routers_need_the_new_format(tmp_path, record, number):
 )
 def test_an_impossible_number_is_refused(tmp_path, record, count, text):
     with pytest.raises(PlanError, match=text):
-        own_ports_for(record.plan(tmp_path), count)
+        with_router_count(record.plan(tmp_path), count, Machine())
 
 
 def test_up_leaves_the_removal_of_routers_to_scale(tmp_path):
-    assert own_ports_for(THREE.plan(tmp_path), 2) == (6400, 6401)
-    assert with_routers(THREE, None, tmp_path, ()) == THREE
+    three = THREE.plan(tmp_path)
+    assert with_router_count(three, 2, Machine()).own_ports == (6400, 6401)
+    assert with_routers_at_start(three, None, Machine(), runs=False) == three
     with pytest.raises(PlanError, match="grapevine scale --routers 2"):
-        with_routers(THREE, 2, tmp_path, ())
+        with_routers_at_start(three, 2, Machine(), runs=False)
 
 
 def test_a_lone_router_gives_up_its_own_port_at_the_next_start(tmp_path):
-    left = replace(ONE, own_ports=(6400,))
-    assert with_routers(left, None, tmp_path, {"router-6379"}) == left
-    assert with_routers(left, None, tmp_path, ()) == ONE
+    left = replace(ONE, own_ports=(6400,)).plan(tmp_path)
+    assert with_routers_at_start(left, None, Machine(), runs=True) == left
+    assert with_routers_at_start(left, None, Machine(), runs=False) == ONE.plan(tmp_path)

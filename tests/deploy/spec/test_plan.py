@@ -11,9 +11,14 @@ from hypothesis import strategies as st
 from client.topology import EndpointPorts
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.hints import hints_of
-from deploy.local.ports import PortTaken, check_ports
-from deploy.spec.plan import ClusterPlan, PlanError, describe_data, node_arguments
+from deploy.local.ports import check_ports
+from deploy.local.ready_report import describe_data
+from deploy.spec.arguments import node_arguments
+from deploy.spec.listeners import PortTaken
+from deploy.spec.plan import ClusterPlan, PlanError
+from deploy.spec.settings import SharedSettings
 from gossip.slots import SLOT_COUNT
+from node.config.config import Config
 
 HERE = Path("/somewhere")
 
@@ -107,7 +112,7 @@ def test_every_process_can_have_an_address_of_its_own() -> None:
 
 
 def test_settings_and_zones_reach_every_process() -> None:
-    wanted = ClusterPlan(2, 1, 7000, 6379, HERE, settings=("lease-ms=2000",), zones=("a", "b"))
+    wanted = ClusterPlan(2, 1, 7000, 6379, HERE, settings=SharedSettings(["lease-ms=2000"]), zones=("a", "b"))
     for process in wanted.processes():
         words = node_arguments(wanted, process)
         assert words[words.index("--set") + 1] == "lease-ms=2000"
@@ -137,7 +142,7 @@ def test_invalid_settings_and_zones_are_rejected(
     settings: tuple[str, ...], zones: tuple[str, ...], text: str
 ) -> None:
     with pytest.raises(PlanError, match=text):
-        ClusterPlan(1, 1, 7000, 0, HERE, settings=settings, zones=zones)
+        ClusterPlan(1, 1, 7000, 0, HERE, settings=SharedSettings(settings), zones=zones)
 
 
 @pytest.mark.parametrize(
@@ -151,7 +156,7 @@ def test_invalid_settings_and_zones_are_rejected(
     ],
 )
 def test_up_shows_whether_data_is_persisted(settings: tuple[str, ...], told: str) -> None:
-    assert told in describe_data(settings)
+    assert told in describe_data(Config.load(None, settings).shown())
 
 
 def test_hints_name_what_the_router_understands() -> None:
@@ -159,7 +164,9 @@ def test_hints_name_what_the_router_understands() -> None:
         return "\n".join(hints_of(replace(plan(3, 1, 7000, 6379), **more), ClientOptions()))  # type: ignore[arg-type]
 
     assert "redis-cli -c -p 6379" in hints()
-    carried = hints(settings=("router-mode=redirect", "router-mode=proxy"), memcached_port=11211)
+    carried = hints(
+        settings=SharedSettings(["router-mode=redirect", "router-mode=proxy"]), memcached_port=11211
+    )
     assert "redis-cli -p 6379" in carried
     assert 'redis.Redis(host="127.0.0.1", port=6379)' in carried
     assert 'Client("127.0.0.1:11211")' in carried

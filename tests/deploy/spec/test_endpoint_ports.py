@@ -7,19 +7,19 @@ import pytest
 from client.topology import EndpointPorts
 from deploy.local.access.client_options import ClientOptions
 from deploy.local.hints import hints_of
-from deploy.spec.plan import ENDPOINT_PARAMETERS, PlanError, node_arguments
-from deploy.spec.settings import by_key
-from deploy.spec.shape import UpOptions, resolve
+from deploy.spec.arguments import node_arguments
+from deploy.spec.plan import ENDPOINT_PARAMETERS, PlanError
+from deploy.spec.settings import SharedSettings
+from tests.support.specs import planned
 
 
 @pytest.mark.parametrize("port", [0, 23456])
 @pytest.mark.parametrize("name", ENDPOINT_PARAMETERS)
 def test_printed_ports_are_those_that_the_router_opens(tmp_path: Path, name: str, port: int) -> None:
-    requested = UpOptions(tmp_path, cluster_mode=False, settings=(f"{name}={port}",))
-    plan = resolve(requested, None, 7100).plan(tmp_path)
+    plan = planned(directory=tmp_path, cluster_mode=False, settings=(f"{name}={port}",))
     router = plan.router()
     assert router is not None
-    settings = by_key(node_arguments(plan, router))
+    settings = SharedSettings(node_arguments(plan, router)).values
     assert settings[name] == str(port)
     opened = EndpointPorts(*(int(settings[each]) for each in ENDPOINT_PARAMETERS))
     assert plan.endpoints == opened
@@ -29,10 +29,7 @@ def test_printed_ports_are_those_that_the_router_opens(tmp_path: Path, name: str
 
 
 @pytest.mark.parametrize(("value", "error"), [("23457", "contradicts"), ("x", "choose"), ("70000", "choose")])
-def test_a_setting_that_cannot_hold_is_refused(tmp_path: Path, value: str, error: str) -> None:
+def test_a_setting_that_cannot_hold_is_refused(value: str, error: str) -> None:
     settings = (f"sentinel-port={value}",)
-    requested = UpOptions(
-        tmp_path, cluster_mode=False, settings=settings, endpoints=EndpointPorts(sentinel=23456)
-    )
     with pytest.raises(PlanError, match=error):
-        resolve(requested, None, 7100)
+        planned(cluster_mode=False, settings=settings, endpoints=EndpointPorts(sentinel=23456))

@@ -1,29 +1,46 @@
 """What a start makes of the ports and TLS lines of a redis.conf, without processes."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from deploy.drop_in.owner_tls import OwnerTls
+from deploy.drop_in.tls_changes import take_back_tls, write_tls
 from deploy.local.access.certificates import make_authority
-from deploy.local.access.tls_files import DropInTls, ca_file, read_drop_in_tls, write_drop_in_tls
+from deploy.local.access.tls_files import ca_file, read_drop_in_tls, write_drop_in_tls
 from deploy.local.access.tls_lines import ca_of_server, check_lines, check_shared_certificate
 from deploy.local.record import ClusterRecord
+from deploy.spec.facts import DropInTls, FileFacts, FollowedFile
+from deploy.spec.options import GivenFile
 from deploy.spec.plan import PlanError
-from deploy.spec.shape import UpOptions
 from node.config.config import Config
 from tests.support.certificates import Authority
+from tests.support.specs import facts_of, settings
 
 KNOWN = ClusterRecord(1, 1, 7000, 6380)
 LAST = {"port": "6379", "tls-port": "6380"}
 
 
-def start(directory, *lines, known=None, last=None, is_running=False, **options):
-    asked = UpOptions(directory, **options)
-    tls = OwnerTls(asked, known, is_running=is_running)
-    tls.follow(asked, Config.load(None, ["tls-port=6380", "tls-cert-file=a", *lines]), last)
-    tls.save()
-    return tls
+def decide(directory, config, known, last, *, is_running=False, **options):
+    facts = facts_of(known and known.plan(directory), directory=directory, **options)
+    facts = replace(
+        facts,
+        options=replace(facts.options, file=GivenFile(directory / "redis.conf", settings(), config)),
+        running={"node-7000": None} if is_running else {},
+        file=FileFacts(last and FollowedFile("/redis.conf", own=last)),
+        has_tls=ca_file(directory).exists(),
+        drop_in_tls=read_drop_in_tls(directory),
+    )
+    tls = OwnerTls(facts)
+    return SimpleNamespace(facts=facts, outcome=tls.outcome(tls.follow(facts.options)), notes=tls.notes)
+
+
+def start(directory, *lines, known=None, last=None, **options):
+    config = Config.load(None, ["tls-port=6380", "tls-cert-file=a", *lines])
+    decided = decide(directory, config, known, last, **options)
+    write_tls(decided.facts, decided.outcome)
+    return decided
 
 
 @pytest.mark.parametrize(
@@ -67,7 +84,7 @@ def test_a_failed_start_does_not_end_tls(tmp_path):
     tls = start(tmp_path, "tls-port=0", known=KNOWN, last=LAST)
     assert not ca_file(tmp_path).exists()
 
-    tls.take_back()
+    take_back_tls(tls.facts, tls.outcome)
     assert ca_file(tmp_path).exists()
     assert read_drop_in_tls(tmp_path) == before
 
@@ -100,7 +117,6 @@ def test_a_start_that_fails_before_it_has_saved_brings_no_former_ca_back(tmp_pat
     present = ca_file(tmp_path).read_text()
     ca_file(tmp_path).with_suffix(".unused").write_text("a former CA")
 
-    tls = OwnerTls(options := UpOptions(tmp_path), KNOWN, is_running=False)
-    tls.follow(options, Config(), LAST)
-    tls.take_back()
+    tls = decide(tmp_path, Config(), KNOWN, LAST)
+    take_back_tls(tls.facts, tls.outcome)
     assert ca_file(tmp_path).read_text() == present

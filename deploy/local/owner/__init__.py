@@ -1,1 +1,0 @@
-"""The redis.conf of a drop-in, which stays the truth: its edits, CONFIG REWRITE, `pidfile` and `logfile`."""
