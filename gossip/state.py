@@ -162,19 +162,16 @@ class StateDirectory:
         self.close()
 
 
-def replace_file(path: Path, content: bytes, *, beside: Path | None = None) -> None:
+def replace_file(path: Path, content: bytes) -> None:
     """Replaces a file that one process writes; when this returns the new content survives a power loss.
 
     A file with the suffix `.tmp` remains next to it, to reserve disk space for the next content. Only on
     a full disk is that the replaced file itself, because another process may still be reading it.
 
-    Args:
-        beside: another name for that file, if a second writer's file differs only in its suffix.
-
     Raises:
         OSError: it could not be written; the old content is still there.
     """
-    beside = beside or path.with_suffix(".tmp")
+    beside = path.with_suffix(".tmp")
     replaced = beside.with_suffix(".old")
     if beside.exists() and beside.stat().st_nlink > 1:  # after a crash it may be a link to `path`
         beside.unlink()

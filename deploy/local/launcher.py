@@ -70,7 +70,7 @@ class Launcher:
         self._log_bytes_max = log_bytes_max
         self._companions = companions
         self._startup = Startup(cluster, spawner, companions, restored, confirm)
-        self._requests = OwnerRequests(cluster, companions)
+        self._requests = OwnerRequests(cluster, spawner, companions)
         self._trouble = ""  # the message of an end that was not in order
 
     def run_as_process(self) -> None:

@@ -13,7 +13,7 @@ class LoadedFiles:
     def __init__(self, kept_paths: Iterable[str] = ()) -> None:
         """`kept_paths`: the files of modules that are read, and not imported yet."""
         modules = (getattr(each, "__file__", None) for each in list(sys.modules.values()))
-        paths = {sys.executable, *filter(None, modules), *kept_paths, *mapped_code()}
+        paths = {sys.executable, *filter(None, modules), *kept_paths, *_mapped_code()}
         self._paths = "\0".join(paths)  # a thousand strings would take more memory
         self._digest = self._present_digest()
 
@@ -32,9 +32,7 @@ class LoadedFiles:
         return digest.digest()
 
 
-def mapped_code(pid: str = "self") -> list[str]:
-    """The paths of a process's program and libraries. A replaced one ends in " (deleted)"."""
-    rows = (
-        line.split(maxsplit=5) for line in os.fsdecode(Path("/proc", pid, "maps").read_bytes()).splitlines()
-    )
+def _mapped_code() -> list[str]:
+    """The paths of this process's program and libraries. A replaced one ends in " (deleted)"."""
+    rows = (line.split(maxsplit=5) for line in os.fsdecode(Path("/proc/self/maps").read_bytes()).splitlines())
     return [row[5] for row in rows if "x" in row[1] and len(row) == 6 and row[5].startswith("/")]

@@ -1,40 +1,57 @@
 """How commands give orders to the launcher of a local cluster. owner_requests.py carries them out.
 
-A launcher of 0.12 outlives a rolling upgrade, and knows none of them. It takes signals, a file and locks:
-
-    SIGUSR1          enables cluster mode
-    SIGUSR2          carries out DIR/cluster.wanted
-    byte 0 of DIR    locked while `down --force` runs, so that the stop is not called off
-    byte N of DIR    the launcher's present or next stop is its Nth
+A launcher outlives a rolling upgrade, so it may be of the last release, or of any earlier one.
 """
 
 from __future__ import annotations
 
-import errno
-import fcntl
 import json
-import os
 import signal
-import struct
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass
+from enum import Enum
 from pathlib import Path
 from typing import Any, Final, Self
 
+import msgspec
 import trio
 
 from client.errors import Failed
 from client.login import Login
 from deploy.local.record import ClusterRecord, existing_record
-from deploy.processes import ProcessKey, command_line, send_signal
-from gossip.state import replace_file
+from deploy.processes import ProcessKey, children_of, command_line, is_forked, send_signal
 from node.lifecycle.launcher_link import LauncherLink
 
 UNKNOWN_ORDER: Final = "ERR the launcher is older than the router: stop and start grapevine up"
 STEP_S: Final = 60.0  # for the launcher to stop or start processes, which may save their data first
 POLL_S: Final = 0.05
-_FLOCK: Final = struct.Struct("hhqqi4x")  # struct flock: type, whence, start, length, pid
+
+
+class LauncherTooOld(Failed):
+    """The launcher does not know an order."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(
+            f"the launcher of {directory} is too old for this, and needs a down and up: run grapevine down,"
+            " and then grapevine up"
+        )
+
+
+class Forking(Enum):
+    """The state of a launcher's fork server."""
+
+    NONE = "none"
+    CURRENT = "current"  # it forks the code that it has loaded
+    OUTDATED = "outdated"  # new processes load the installed code, and share no memory
+
+
+@dataclass(frozen=True, slots=True)
+class LauncherFacts:
+    """How a launcher would start its next process. `restarts`: it runs without --no-restart."""
+
+    restarts: bool
+    forking: Forking
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,45 +93,61 @@ def supervised_record(directory: Path) -> ClusterRecord:
     return record
 
 
-def restarts_processes(record: ClusterRecord) -> bool:
-    """Whether the launcher runs without --no-restart."""
-    words = [] if record.launcher is None else command_line(record.launcher.pid)
-    return not any(word.startswith("--no-re") for word in words)
+async def launcher_facts(directory: Path) -> LauncherFacts:
+    """Ask this before any change, because it refuses a launcher that takes no orders.
+
+    Raises:
+        Failed, RecordError: no launcher supervises the cluster, or it is older than 0.13.
+    """
+    launcher = supervised_record(directory).launcher
+    assert launcher is not None
+    try:
+        return msgspec.json.decode((await _ask(directory, "describe"))[0], type=LauncherFacts)
+    except LauncherTooOld:
+        await _ask(directory, "write")  # it changes nothing, and no launcher before 0.13 knows it
+        return _facts_of_0_13(launcher)
 
 
-async def order(directory: Path, *words: str) -> bool:
-    """False if the launcher is too old for this order. Raises Failed if it refuses, or does not answer."""
+def _facts_of_0_13(launcher: ProcessKey) -> LauncherFacts:
+    """It cannot describe itself, and only its command line has --no-restart. An upgrade has outdated it."""
+    forks = any(is_forked(each.pid) for each in children_of(launcher.pid))
+    restarts = not any(word.startswith("--no-re") for word in command_line(launcher.pid))
+    return LauncherFacts(restarts, Forking.OUTDATED if forks else Forking.NONE)
+
+
+async def order(directory: Path, *words: str) -> None:
+    """Raises Failed if the launcher refuses, or does not answer."""
+    if refusal := await _ask(directory, *words):
+        raise Failed(refusal[0].removeprefix("ERR "))
+
+
+async def _ask(directory: Path, *words: str) -> list[str]:
+    """The launcher's answer. Raises LauncherTooOld, or Failed if there is none."""
     try:
         with closing(LauncherLink.connect(directory)) as link, trio.fail_after(STEP_S):
-            refusal = await link.ask(Login(), *words)
-    except ConnectionResetError, BrokenPipeError:  # 0.12 reads only short messages, and none from root
-        return False
+            answer = await link.ask(Login(), *words)
     except (OSError, trio.TooSlowError) as error:
         raise Failed(
             f"no launcher of {directory} answers ({error}): run this on its machine, as root or as the user"
-            " of grapevine up"
+            " of grapevine up. A launcher that is older than 0.13 needs a down and up"
         ) from None
 
-    if refusal and refusal != [UNKNOWN_ORDER]:
-        raise Failed(refusal[0].removeprefix("ERR "))
-    return not refusal
+    if answer == [UNKNOWN_ORDER]:
+        raise LauncherTooOld(directory)
+    return answer
 
 
 async def reshape(directory: Path, wanted: WantedNodes) -> None:
-    """Returns when cluster.json has the change. Raises Failed, RecordError or OSError."""
-    launcher = supervised_record(directory).launcher
-    text = json.dumps(asdict(wanted))
-    if not await order(directory, "reshape", text) and launcher is not None:
-        write_wanted(directory, text)
-        send_signal(launcher, signal.SIGUSR2)
+    """Returns when cluster.json has the change. Raises Failed or RecordError."""
+    supervised_record(directory)
+    await order(directory, "reshape", json.dumps(asdict(wanted)))
     await _until_recorded(directory, wanted.is_in)
 
 
 async def enable_cluster_mode(directory: Path) -> None:
     """It applies to each node from its next start on. Raises Failed or RecordError."""
-    launcher = supervised_record(directory).launcher
-    if not await order(directory, "enable-cluster") and launcher is not None:
-        send_signal(launcher, signal.SIGUSR1)
+    supervised_record(directory)
+    await order(directory, "enable-cluster")
     await _until_recorded(directory, lambda record: not record.plain)
 
 
@@ -138,34 +171,5 @@ async def stop(directory: Path, launcher: ProcessKey, *, force: bool) -> None:
             await link.receive()
             return
 
-    with ExitStack() as stack, suppress(OSError):  # the file system may have no such locks
-        descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
-        stack.callback(os.close, descriptor)
-        if force:
-            fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, 0, 1, 0))
-
-        attempt = max(1, _attempt_of_old_launcher(descriptor))
-        send_signal(launcher, signal.SIGTERM)
-        while _attempt_of_old_launcher(descriptor) <= attempt:  # noqa: ASYNC110  another process
-            await trio.sleep(POLL_S)
-        return
-
-    send_signal(launcher, signal.SIGTERM)
+    send_signal(launcher, signal.SIGTERM)  # every release knows that
     await trio.sleep_forever()
-
-
-def _attempt_of_old_launcher(descriptor: int) -> int:
-    request = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 1, 0, 0)
-    kind, _, byte, _, _ = _FLOCK.unpack(fcntl.fcntl(descriptor, fcntl.F_OFD_GETLK, request))
-    return 0 if kind == fcntl.F_UNLCK else int(byte)
-
-
-def write_wanted(directory: Path, text: str) -> None:
-    """For a launcher of 0.12. Raises OSError."""
-    path = directory / "cluster.wanted"
-    try:
-        replace_file(path, text.encode(), beside=directory / "wanted.tmp")  # the launcher writes cluster.tmp
-    except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-            raise
-        replace_file(path, text.encode())  # borrows the launcher's reserve, because a scale-in frees space

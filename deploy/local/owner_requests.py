@@ -1,6 +1,9 @@
 """The launcher's door: it serves the orders of commands (orders.py), and what a drop-in's clients ask of the
 whole server. The router checks the clients' permissions.
 
+    command -- describe ---------------> launcher
+            <- LauncherFacts, as JSON --
+
     command -- reshape WANTED ---------> launcher    scale and restart; cluster.json shows when it is done
             -- enable-cluster --------->
             <- an error, or nothing ----
@@ -27,15 +30,17 @@ import socket
 from collections.abc import Sequence
 from contextlib import closing, suppress
 
+import msgspec
 import trio
 
 from client.errors import Failed
 from client.login import Login, acting_as, log_in_as, present_login
+from deploy.local.child import Spawner
 from deploy.local.companion import Companion
 from deploy.local.last_save import LastSave
 from deploy.local.launched import Launched
 from deploy.local.life import LifeEvent, Stage
-from deploy.local.orders import UNKNOWN_ORDER, WantedNodes
+from deploy.local.orders import UNKNOWN_ORDER, Forking, LauncherFacts, WantedNodes
 from deploy.local.refused_stop import NOT_SAVED, describe_refusal, find_unable_primary
 from deploy.local.resizing import Resizing
 from deploy.local.stopping import busy_error, refuses_login
@@ -79,11 +84,12 @@ class OwnerRequests:
         forcing: the links of `grapevine down --force`. While there is one, no stop is called off.
     """
 
-    def __init__(self, cluster: Launched, companions: Sequence[Companion] = ()) -> None:
+    def __init__(self, cluster: Launched, spawner: Spawner, companions: Sequence[Companion] = ()) -> None:
         self._companions = companions
         self.shutdown: Shutdown | None = None
         self.forcing: set[LauncherLink] = set()
         self._cluster = cluster
+        self._spawner = spawner
         self._turn = trio.Lock()  # for the routers' requests
 
     async def run(self, resizing: Resizing, nursery: trio.Nursery) -> None:
@@ -115,6 +121,9 @@ class OwnerRequests:
                     await self._renew_login(Login(user, password))
                     await self._shut_down(link, router, options)
                 return
+            case [_, _, "describe"]:
+                await link.send(msgspec.json.encode(self._facts()).decode())
+                return
             case [_, _, "stop", manner]:
                 await self._stop(link, is_forced=manner == "force")
             case [_, _, "reshape", wanted]:
@@ -133,6 +142,12 @@ class OwnerRequests:
             case _:
                 raise Failed(UNKNOWN_ORDER)
         await link.send()
+
+    def _facts(self) -> LauncherFacts:
+        forking = Forking.NONE
+        if (server := self._spawner.fork_server) is not None:
+            forking = Forking.OUTDATED if server.is_outdated() else Forking.CURRENT
+        return LauncherFacts(self._spawner.restarts, forking)
 
     async def _stop(self, link: LauncherLink, *, is_forced: bool) -> None:
         """Raises Failed if it is called off, or ConnectionError when `down --force` has given up."""

@@ -38,7 +38,7 @@ from deploy.local.adoption import Adopted
 from deploy.local.child import log_path
 from deploy.local.followed_file import read_followed_file, with_rewrites_since, write_followed_file
 from deploy.local.interrupts import until_interrupted
-from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
+from deploy.local.orders import LauncherFacts, WantedNodes, launcher_facts, reshape
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.ports import check_ports
 from deploy.local.record import ClusterRecord, existing_record
@@ -108,8 +108,9 @@ def plan_restart(
     directory: Path, reporter: Reporter, file: Path | None = None, typed: SharedSettings = NO_SETTINGS
 ) -> RollingRestart:
     """Reads and resolves, and logs in as the cluster's members. Raises Failed, ConfigError or OSError."""
-    record = supervised_record(directory)
-    _refuse_unfit(directory, record)
+    launcher = trio.run(launcher_facts, directory)
+    record = existing_record(directory)
+    _refuse_unfit(directory, record, launcher)
     known = record.plan(directory)
 
     options = UpOptions(
@@ -121,12 +122,12 @@ def plan_restart(
         reporter.note(text)
 
     enter_own(known)
-    return RollingRestart(facts, spec, record, reporter)
+    return RollingRestart(facts, spec, record, launcher, reporter)
 
 
-def _refuse_unfit(directory: Path, record: ClusterRecord) -> None:
+def _refuse_unfit(directory: Path, record: ClusterRecord, launcher: LauncherFacts) -> None:
     """Raises Failed if the cluster's launcher would not restart the processes without a loss."""
-    if not restarts_processes(record):
+    if not launcher.restarts:
         raise Failed("the cluster runs with --no-restart: a stopped process would not restart")
     if not record.has_members:
         raise Failed("memcached nodes have no replicas to take over: use grapevine down and grapevine up")
@@ -140,17 +141,18 @@ def _refuse_unfit(directory: Path, record: ClusterRecord) -> None:
 class RollingRestart:
     """Restarts the processes of a cluster, to take it from `facts.known` to the spec."""
 
-    def __init__(self, facts: Facts, spec: Spec, record: ClusterRecord, reporter: Reporter) -> None:
+    def __init__(
+        self, facts: Facts, spec: Spec, record: ClusterRecord, launcher: LauncherFacts, reporter: Reporter
+    ) -> None:
         assert facts.known is not None
         assert spec.users is not None
-        assert record.launcher is not None
         self.directory = spec.plan.directory
         self.record = record
         self._facts = facts
         self._spec = spec
         self._users = spec.users
         self._reporter = reporter
-        self._launcher = record.launcher
+        self._launcher = launcher
         self._plan = self._in_use = facts.known  # the latter has the launcher's present settings
         self._processes = {self._plan.address_of(each.port): each for each in self._plan.processes()}
         self._names = {address: process.name for address, process in self._processes.items()}
@@ -208,7 +210,7 @@ class RollingRestart:
         nodes = {self._processes[each.address]: each for each in views if each.role != "router"}
         try:
             warnings = [
-                await check_memory(views, self._launcher, self.directory, then, force=force),
+                await check_memory(views, self._launcher.forking, self.directory, then, force=force),
                 await check_disk(self._plan, nodes, then, force=force),
             ]
         except Failed:  # it offers --force, which would accept this greater loss too

@@ -21,10 +21,9 @@ from deploy.launch.footprint import (
     harm,
     member_bytes,
 )
-from deploy.local.forking import Forking, forking_of
+from deploy.local.orders import Forking
 from deploy.local.stopping import finds_data_again
-from deploy.processes import PROC, ProcessKey, is_forked
-from node.memory.budget import SLACK_BYTES_MAX
+from deploy.processes import PROC, is_forked
 from node.memory.cgroup import Cgroup
 from node.memory.guests import added_bytes, is_command, private_bytes
 from node.version import GRAPEVINE_VERSION
@@ -80,14 +79,10 @@ class Situation:
     def shortage(self) -> str:
         """The figures of a rolling restart that does not fit."""
         lack_bytes = -self._rolling().free_bytes(self.limit_bytes)
-        is_same_code = self.forking is Forking.CURRENT
-        cause = (
-            "the old version, which --fork brings back, takes" if is_same_code else "the new processes take"
-        )
         return (
             f"the restart lacks about {max(1, lack_bytes >> 20)} MB: the container's memory limit of"
             f" {self.limit_bytes >> 20} MB holds {sum(self.now.data_bytes) >> 20} MB of data and copies, and"
-            f" {cause} {max(0, self._rolling_growth_bytes()) >> 20} MB more, beside the room"
+            f" the new processes take {max(0, self._rolling_growth_bytes()) >> 20} MB more, beside the room"
             f" for a command. The nodes would {harm(evicts=self.evicts)}"
         )
 
@@ -96,19 +91,15 @@ class Situation:
 
     def _rolling_growth_bytes(self) -> int:
         if self.forking is Forking.CURRENT:
-            # The old code comes back, and a full cache of 0.12 evicts for the saves of its own restart.
-            return SLACK_BYTES_MAX if self.evicts and self._old_count() else 0
+            return 0
 
         count = len(self.versions)
         unshared_bytes = member_bytes(count, 0) - member_bytes(count, self.forked_count)
-        return unshared_bytes + self._old_count() * VERSION_BYTES
-
-    def _old_count(self) -> int:
-        return sum(each != GRAPEVINE_VERSION for each in self.versions)
+        return unshared_bytes + VERSION_BYTES * sum(each != GRAPEVINE_VERSION for each in self.versions)
 
 
 async def check_memory(
-    views: Collection[NodeView], launcher: ProcessKey, directory: Path, then: Config, *, force: bool
+    views: Collection[NodeView], forking: Forking, directory: Path, then: Config, *, force: bool
 ) -> str:
     """Returns a warning if `force` accepts a shortage, or ''.
 
@@ -118,7 +109,7 @@ async def check_memory(
     Raises:
         Failed: the restart would cost keys or writes.
     """
-    found = _situation(views, launcher, then)
+    found = _situation(views, forking, then)
     if found is None or found.fits_rolling():
         return ""
 
@@ -135,7 +126,7 @@ async def check_memory(
     raise Failed(f"{found.shortage()}. Nothing was restarted. {remedy}. --force accepts the shortage")
 
 
-def _situation(views: Collection[NodeView], launcher: ProcessKey, then: Config) -> Situation | None:
+def _situation(views: Collection[NodeView], forking: Forking, then: Config) -> Situation | None:
     """None if the nodes do not divide a container."""
     nodes = [each for each in views if each.role != "router"]
     sources = {each.info.get("memory_limit_source") for each in nodes}
@@ -158,7 +149,7 @@ def _situation(views: Collection[NodeView], launcher: ProcessKey, then: Config) 
         command_bytes,
         versions=[each.version for each in views],
         forked_count=sum(is_forked(each.pid) for each in views),
-        forking=forking_of(launcher, is_upgrade=any(each.version != GRAPEVINE_VERSION for each in views)),
+        forking=forking,
         evicts=has_maxmemory and largest.info["maxmemory_policy"] != "noeviction",
     )
 

@@ -35,7 +35,7 @@ from deploy.launch.read import read_scaling
 from deploy.launch.resolve import resolve
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.tls_files import ca_file
-from deploy.local.orders import WantedNodes, reshape, supervised_record
+from deploy.local.orders import WantedNodes, launcher_facts, reshape, supervised_record
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.record import ClusterRecord, existing_record, read_record
 from deploy.local.reshaping import (
@@ -91,6 +91,7 @@ async def scale(
     try:
         await _until_formed(directory, reporter, stop)
         record = scalable(directory)
+        await launcher_facts(directory)  # slots must not move for an order that it would refuse
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
         plan = record.plan(directory)
         enter_own(plan)

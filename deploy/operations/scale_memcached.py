@@ -17,7 +17,7 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply
 from deploy.local.access.own_login import enter_own
-from deploy.local.orders import supervised_record
+from deploy.local.orders import launcher_facts
 from deploy.local.record import existing_record
 from deploy.operations.scale_local import ports_for_new_nodes, resize
 from deploy.operations.scale_memory import check_new_processes
@@ -49,7 +49,7 @@ def scale_nodes(
     wanted = len(ports) if count is None else count
     if not 1 <= wanted <= SHARDS_MAX:
         raise Failed(f"--nodes {wanted}: choose 1 to {SHARDS_MAX}")
-    supervised_record(directory)
+    trio.run(launcher_facts, directory)
     if wanted == len(ports):
         reporter.note(f"there are {wanted} nodes already")
         return 0

@@ -23,7 +23,7 @@ from deploy.launch.read import read_scaling
 from deploy.launch.resolve import resolve
 from deploy.local.access.own_login import enter_own
 from deploy.local.child import log_path
-from deploy.local.orders import WantedNodes, reshape, restarts_processes, supervised_record
+from deploy.local.orders import WantedNodes, launcher_facts, reshape
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.ports import check_ports
 from deploy.local.record import existing_record
@@ -48,7 +48,7 @@ async def scale_routers(directory: Path, count: int, reporter: Reporter, *, dry_
     then = resolve(read_scaling(UpOptions(directory, routers=count), plan)).plan
     before = plan.router_count
     restarts = count > 1 and not record.own_ports
-    if not restarts_processes(supervised_record(directory)) and restarts:
+    if not (await launcher_facts(directory)).restarts and restarts:
         raise Failed(
             "the cluster runs with --no-restart, so its ports would close while the router restarts: use"
             " grapevine down, and up --routers"

@@ -1,7 +1,7 @@
 """The connection on which a router or a command asks a launcher to act on the whole cluster.
 
 Each message is a JSON list of words, and a connection carries one request, which begins with the router's
-login. The answer is empty, or has the text of an error. deploy/local/owner_requests.py serves them.
+login. The answer to an order is empty, or has the text of an error. See owner_requests.py.
 A long message takes several packets, of which only the last is shorter than PACKET_BYTES.
 """
 

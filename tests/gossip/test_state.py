@@ -6,13 +6,11 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from deploy.local.orders import write_wanted
-from deploy.local.record import ClusterRecord, read_record, write_record
+from deploy.local.record import ClusterRecord, write_record
 from gossip.state import (
     FORMAT_VERSION,
     STATE_FILE,
@@ -141,22 +139,6 @@ def test_a_slow_reader_gets_what_it_opened(tmp_path, write, later_writes):
         assert reader.read() == content
 
 
-def test_the_launcher_and_scale_write_side_by_side(tmp_path):
-    def launcher():
-        for number in range(100):
-            write_cluster(tmp_path, number)
-            assert read_record(tmp_path).shards == number + 1
-
-    def scale():
-        for number in range(100):
-            write_wanted(tmp_path, str(number))
-            assert (tmp_path / "cluster.wanted").read_text() == str(number)
-
-    with ThreadPoolExecutor() as pool:
-        for each in [pool.submit(launcher), pool.submit(scale)]:
-            each.result()
-
-
 def test_a_crash_between_two_names_does_not_spoil_the_file_that_counts(tmp_path: Path) -> None:
     with StateDirectory(tmp_path) as directory:
         directory.save(STATE)
@@ -177,7 +159,6 @@ def test_a_crash_between_two_names_does_not_spoil_the_file_that_counts(tmp_path:
 FILL = """
 import os, sys
 from pathlib import Path
-from deploy.local.orders import write_wanted
 from deploy.local.record import ClusterRecord, write_record
 from gossip.state import StateDirectory
 place = Path(sys.argv[1])
@@ -193,7 +174,7 @@ with StateDirectory(place / "member") as state:
     for n in range(1, 20):
         state.save({"n": n})
     print(state.load())
-write_wanted(place, "{}")
+write_record(place, ClusterRecord(3, 0, 7000, 0))
 with StateDirectory(place / "member"):  # a second life begins on the full disk, too
     print("again")
 """
