@@ -119,7 +119,7 @@ class ShardView:
         intact_since: the primary has every write that was acknowledged from this earlier epoch on, because
             all later epochs began by plan; 0 if there is none.
         fallback: the last epoch that began without asking every copy, and the epoch and offset of the data
-            that it began with; empty if there is none. A member of 0.12 drops it.
+            that it began with; empty if there is none.
     """
 
     id: str

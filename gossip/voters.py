@@ -144,7 +144,8 @@ def _odd_at_most(count: int) -> int:
 
 def _size_that_spreads(pool: Sequence[MemberView], size: int) -> int:
     """A smaller size, if only that keeps the majority off each machine, as with 3 + 1 + 1 members; else 0."""
-    if not all(member.machine_name for member in pool):  # 0.12 would enlarge the set again
+    has_0_13 = any(member.version.startswith("0.13.") for member in pool)
+    if has_0_13 and not all(member.machine_name for member in pool):  # it would enlarge the set again
         return 0
     counts = Counter(member.machine for member in pool).values()
     spreading = (each for each in range(size, 1, -2) if sum(min(n, each // 2) for n in counts) >= each)

@@ -78,11 +78,6 @@ def rehearse(
     return keys, warnings
 
 
-def deletes_first(primary: Primary, order: RestoreOrder) -> bool:
-    """Whether it empties the chosen databases before the load, as 0.12 does."""
-    return order.databases is not None and "spare-bytes" not in primary.facts
-
-
 def loaded_bytes(source: BackupSource) -> int:
     """The memory that the keys of a backup take in a node. Raises as `decode`."""
     keyspace = Keyspace(databases=DATABASES_MAX, hash_key=os.urandom(16), clock_ms=int(time.time() * 1000))
@@ -126,11 +121,7 @@ def _check_room(primary: Primary, needed_bytes: int) -> str:
 
 def _may_lose_keys(primary: Primary, needed_bytes: int, order: RestoreOrder) -> bool:
     """Whether a failed restore may leave it without the keys that it was to replace."""
-    if not order.replaces:
-        return False
-    if "spare-bytes" in primary.facts:
-        return 0 <= primary.number("spare-bytes") <= needed_bytes
-    return deletes_first(primary, order) or primary.number("room-bytes") >= 0  # 0.12 does not tell
+    return order.replaces and 0 <= primary.number("spare-bytes") <= needed_bytes
 
 
 class _Scale:

@@ -30,7 +30,7 @@ from deploy.backups.backup import Members, find_primaries
 from deploy.backups.backup_directory import unreachable_warnings
 from deploy.backups.backup_files import BackupSource, SnapshotFile, check_sum, downloaded, stored_bytes
 from deploy.backups.log_source import PartlyRestored, open_source
-from deploy.backups.rehearsal import deletes_first, rehearse
+from deploy.backups.rehearsal import rehearse
 from deploy.backups.users_and_settings import apply_state, check_users_last, missing_state, name_left_out
 from deploy.backups.verify import read_source
 from deploy.local.report import LEFT_OUT_MARK
@@ -282,15 +282,13 @@ async def _replace(
     members: Members, source: BackupSource, reporter: Reporter, order: RestoreOrder, news: Announcement
 ) -> list[_Filled]:
     """Like `_fill`, but a failure says what has become of the old keys."""
-    primaries = await _ask_primaries(members, order, reporter)  # the rehearsal may have taken long
+    await _ask_primaries(members, order, reporter)  # the rehearsal may have taken long
     try:
         return await _fill(members, source, reporter, order, news)
     except PartlyRestored:
         raise
     except (Failed, KeyboardInterrupt) as error:
         state = "Each shard has its old keys, unless it needed their memory"
-        if any(deletes_first(each, order) for each in primaries):
-            state = "The chosen databases may be empty"
         raise PartlyRestored(f"{str(error) or 'interrupted'}. {state}: repeat the restore") from None
 
 

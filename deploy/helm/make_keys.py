@@ -24,8 +24,8 @@ import trio
 from client.login import MEMBER_PASSWORD_FILE
 from deploy.kubernetes.retry import ApiError, with_retries
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
-from deploy.local.certificates import KEY_BYTES, make_authority, write_certificate
-from deploy.local.tls_files import tls_directory
+from deploy.local.access.certificates import KEY_BYTES, make_authority, write_certificate
+from deploy.local.access.tls_files import tls_directory
 
 NAMES_ANNOTATION: Final = "grapevine/dns-names"  # as in certificate.yaml
 # No manifest lists these Secrets. One that an earlier chart has rendered would otherwise be pruned.

@@ -1,4 +1,4 @@
-"""deploy/helm/make_keys.py imports these from here, also with the image of another version."""
+"""Only the chart of 0.13 imports these from here, when its Job runs with this image."""
 
 from deploy.local.access.certificates import KEY_BYTES, make_authority, write_certificate
 

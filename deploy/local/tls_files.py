@@ -1,4 +1,4 @@
-"""deploy/helm/make_keys.py imports this from here, also with the image of another version."""
+"""Only the chart of 0.13 imports this from here, when its Job runs with this image."""
 
 from deploy.local.access.tls_files import tls_directory
 

@@ -43,7 +43,6 @@ from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
 from node.network.inquiry import SILENT, ask_members
-from node.version import is_at_least
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -446,12 +445,6 @@ class ClusterUsers:
         value = _register_value(account)
         if not _is_text(value):
             raise ChangeRefused("in a cluster, the patterns of keys and channels must be UTF-8")
-
-        # A member of 0.12 would read what follows such a space as a rule. Nothing may hold up a revocation.
-        members = self._service.topology.members.values()
-        is_misread = account.enabled and any(map(str.isspace, value.replace(" ", "")))
-        if is_misread and not all(is_at_least(each.version, (0, 13)) for each in members):
-            raise ChangeRefused("a member of 0.12 would misread white space in a rule: finish the upgrade")
         return value
 
     def problem_with(self, rules: str, name: str = MEMBER_USER) -> str:

@@ -33,8 +33,6 @@ if TYPE_CHECKING:
     from node.engine.requests.session import Session
 
 DATABASES_MAX = 16_384
-# A router of 0.12 looks for these in the reply to HELLO before it uses what they stand for.
-_ASKED_BY_0_12 = (b"recalls", b"withdraws_pops", b"keeps_replies", b"fences_messages", b"tracks_names")
 _NO_PASSWORD = (
     "ERR AUTH <password> called without any password configured for the default user."
     " Are you sure your configuration is correct?"
@@ -269,9 +267,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"availability_zone"] = zone.encode()
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
-        greeting |= dict.fromkeys(_ASKED_BY_0_12, 1)
-        greeting[b"fences_transactions"] = 1  # so a request may follow a transaction that is not answered yet
-        greeting[b"selects"] = 1  # it knows ROUTER-SELECT
+        greeting |= {b"fences_transactions": 1, b"selects": 1}  # a router of 0.13 looks for these
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py
             greeting[b"cluster_id"] = node.cluster.service.cluster_id.encode()

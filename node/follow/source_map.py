@@ -87,7 +87,7 @@ def read_report(info: Mapping[str, str], nodes: str, asked: Address, *, by_hostn
     else:
         report.slots = ALL_SLOTS
         _read_replication(report, info)
-    # CLUSTER NODES adds the version of the slot map, but not in 0.12, so a deposed primary could rank first.
+    # The epoch in CLUSTER NODES has the version of the slot map added. This one counts only elections.
     report.epoch = int(info.get("grapevine_shard_epoch", report.epoch))
     if info.get("role") != "master" or info.get("grapevine_election_state", "leading") != "leading":
         report.slots, report.primary = 0, False

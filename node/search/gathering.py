@@ -80,7 +80,7 @@ class ShardAnswer(msgspec.Struct):
     words: WordStatistics = WordStatistics()
 
 
-_REQUEST: Final = msgspec.msgpack.Decoder(ShardRequest | tuple[ShardRequest])
+_REQUEST: Final = msgspec.msgpack.Decoder(ShardRequest)
 _ANSWER: Final = msgspec.msgpack.Decoder(ShardAnswer)
 _HITS: Final = msgspec.msgpack.Decoder(list[Hit])
 
@@ -92,8 +92,7 @@ def encode_request(request: ShardRequest) -> bytes:
 
 def decode_request(data: bytes) -> ShardRequest:
     """Raises msgspec.DecodeError, ValueError or RecursionError if this version cannot read it."""
-    decoded: ShardRequest | tuple[ShardRequest] = _REQUEST.decode(data)  # 0.12 may send it in an array
-    return decoded[0] if isinstance(decoded, tuple) else decoded
+    return _REQUEST.decode(data)
 
 
 def pack(answer: ShardAnswer) -> Generator[None, None, bytes]:

@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from router.proxy.retries import Retries
 
 ASK_SLOTS: Final = encode_command("HELLO", "ROUTER", "SLOTS")
-CANNOT_TELL: Final = b"-ERR syntax error"  # the reply of a node of 0.12
 STILL_MOVING: Final = (
     b"-TRYAGAIN slots have been moving for %d ms, so the command could miss keys.%b"
     b" If a move was interrupted, run: redis-cli --cluster fix\r\n"
@@ -70,7 +69,7 @@ async def ask(retries: Retries, links: NodeConnections, request: bytes, join: Jo
     has_run = False
     while links.routes.shard_slots:
         before = await _ask_holdings(retries, links) if looks_first else ()
-        if error := first_error([each for each in before if not each.startswith(CANNOT_TELL)]):
+        if error := first_error(before):
             return error
 
         if not before or _are_settled(before, links.routes.ranges):
@@ -123,8 +122,6 @@ async def _ask_once(retries: Retries, links: NodeConnections, request: bytes) ->
 @lru_cache(maxsize=1)
 def _are_settled(holdings: Holdings, assigned: tuple[tuple[int, int, int], ...]) -> bool:
     """Whether they cover each assigned slot, and none twice."""
-    if any(each.startswith(CANNOT_TELL) for each in holdings):
-        return True
     if not all(each.startswith(b"*") for each in holdings):
         return False
 

@@ -100,7 +100,7 @@ class RouterStats:
         return [member_address(each) for each in beside if each.id != self._service.id]
 
     async def _ask(self, address: Address, group: bytes) -> bytes:
-        """Empty for a router of another port, or of an older release."""
+        """Empty for a router of another port."""
         try:
             reply = await self._pool.ask(
                 address, b"GRAPEVINE", b"MEMCACHED", self._port, group, timeout_ms=WAIT_MS

@@ -64,8 +64,6 @@ BUSY: Final = b"BUSY a long script or command has kept the request waiting for %
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
-FENCES_TRANSACTIONS_FIELD: Final = b"$19\r\nfences_transactions\r\n:1\r\n"
-SELECTS_FIELD: Final = b"$7\r\nselects\r\n:1\r\n"
 ID_FIELD: Final = re.compile(rb"\$2\r\nid\r\n:(\d+)\r\n")
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
@@ -628,8 +626,6 @@ class NodeConnections:
             backend.lanes = []
 
         self._let_messages_follow(backend)
-        backend.fences_transactions = FENCES_TRANSACTIONS_FIELD in hello
-        backend.selects = SELECTS_FIELD in hello
         self._introduce(backend, "SHARED")
 
     async def _dial_within_budget(self, address: Address, *, uses_reserve: bool) -> Dialed | None:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from node.engine.proxy.forwarding import Client
 
 ROOT_PATHS: Final = (b"$", b".")
-OTHER_TYPE: Final = (b"-Existing key has wrong Redis type", b"-WRONGTYPE")  # RedisJSON's, and that of 0.12
+OTHER_TYPE: Final = b"-Existing key has wrong Redis type"  # as RedisJSON words it
 
 AskEach = Callable[[Sequence[tuple[int, bytes]]], Awaitable[list[bytes]]]  # requests, each with its slot
 

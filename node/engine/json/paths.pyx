@@ -244,14 +244,6 @@ cdef bint _are_single(Path p, int step) noexcept:
     return step == 0
 
 
-# The manual of release 0.12 gave `[*,*][?(...)]` for an object's members. Now it would test their members, and delete the wrong ones.
-cdef int _refuse_old_member_filter(Path p, Op *step, Op *following) except -1:
-    cdef Op *second = _op(p, step.other)
-    if step.kind == WILDCARD and second.kind == WILDCARD and second.other == 0 and following.kind == FILTER:
-        _refuse("ERR a filter cannot follow [*,*]. It tests an object's members by itself, as in $.users[?(!@.active)]")
-    return 0
-
-
 # Compiles a chain of steps and returns the first. Within a filter, the chain ends at a character that cannot start a step.
 cdef int _steps(Path p, bint main) except -1:
     cdef int first = 0, last = 0, step
@@ -263,9 +255,7 @@ cdef int _steps(Path p, bint main) except -1:
         descending = not descending and _accept(p, c'.') and _accept(p, c'.')
         p.descents += descending
         step = _add(p, DESCENT, 0) if descending else _segment(p)
-        if not p.is_replayed:
-            _refuse_old_member_filter(p, _op(p, last), _op(p, step))
-        elif _op(p, step).kind == FILTER and _op(p, last).kind == WILDCARD and not _op(p, last).other | _op(p, step).other:
+        if p.is_replayed and _op(p, step).kind == FILTER and _op(p, last).kind == WILDCARD and not _op(p, last).other | _op(p, step).other:
             _op(p, last).kind, _op(p, last).inner = FILTER, _op(p, step).inner
             continue
         first = first or step

@@ -56,8 +56,6 @@ cdef class Backend(Session):
     cdef bint is_wanted  # another client waits for a lane, so the holder must let this one become idle
     cdef readonly bint fences  # the node fences the slots of refused requests, and sends notices (requests/routers.pyx)
     cdef public bint fences_messages  # after a refusal, it also refuses what may publish. Off with a quorum
-    cdef public bint fences_transactions  # a refused EXEC fences its slot. Nodes of 0.12 do not
-    cdef public bint selects  # its node knows ROUTER-SELECT. Nodes of 0.12 do not
     cdef bytes lead_error  # the first error, or refusal, among the replies that were discarded ahead of one request
     cdef int64_t lead_error_end  # the `end_bytes` of that request
     cdef uint64_t resumed_at  # the position of the last RESUME in `pending`

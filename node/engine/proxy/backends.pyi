@@ -21,8 +21,6 @@ class Backend(Session):
     heard_ms: int
     fences: bool
     fences_messages: bool
-    fences_transactions: bool
-    selects: bool
     is_stuck: bool
     is_ahead_of_socket: bool
     token: str

@@ -11,7 +11,7 @@ from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_bytes, span_of
 from node.engine.proxy.backends cimport Backend
 from node.engine.proxy.frames cimport FRAME_WHOLE, Frame, frame_reset, frame_step, span_of_bytes
-from node.engine.proxy.pipeline cimport ALONE, NO_ROUTES, ROUTING_EXEC, TAKEN, WAITS
+from node.engine.proxy.pipeline cimport ALONE, ROUTING_EXEC, TAKEN, WAITS
 from node.engine.proxy.publishing cimport note_unanswered
 from node.engine.requests.queued cimport append_text
 from node.engine.requests.registry cimport FLAG_WRITE
@@ -142,8 +142,6 @@ cdef class Plan:
         for backend in backends:
             client._hand_over(number, backend)
             number += 1
-            if not backend.fences_transactions:
-                client.routes = NO_ROUTES
         return True
 
     cdef int _keep_parts(self, Pipeline client) except -1:

@@ -84,7 +84,7 @@ cdef int send_on_carrier(Pipeline client, Command command, int routing, bint rea
 
     cdef int slot = slot_of_keys(client, command) if _is_plain(command, routing) else -1
     cdef Backend backend = None if slot < 0 else carrier.find(slot, reads, client)
-    if backend is None or backend.is_full() or not backend.selects:
+    if backend is None or backend.is_full() or not backend.fences:  # the node has refused our HELLO
         return WAITS
 
     if not reads and carrier.hot is not None:

@@ -14,7 +14,6 @@ from node.engine.proxy.borrowed cimport NodeWatch, borrow, give_back, may_send
 from node.engine.proxy.checks cimport refusal_of, slot_of_keys
 from node.engine.proxy.pipeline cimport (
     ALONE,
-    NO_ROUTES,
     ROUTING_IN_PYTHON,
     ROUTING_REFUSED,
     ROUTING_SCRIPT,
@@ -150,8 +149,6 @@ cdef int send_transaction(Pipeline client, Publisher *publisher) except -1:
     _send(client, backend, slot)
     if transaction.some_flags & (FLAG_WRITE | FLAG_MAY_REPLICATE):
         note_unanswered(client, &publisher.writes, slot)
-    if not backend.fences_transactions:
-        client.routes = NO_ROUTES
     return TAKEN
 
 

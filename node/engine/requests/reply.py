@@ -252,9 +252,7 @@ type Reply = (
 )
 
 # The engine writes or reads these, and others decide by them. It cannot import client/phrases.py.
-LEASE_ENDED_MARK: Final = (
-    b"CLUSTERDOWN The primary's lease has ended"  # members of 0.12 know it by these words
-)
+LEASE_ENDED_MARK: Final = b"CLUSTERDOWN The primary's lease has ended"
 CONNECTING_MARK: Final = "connecting to node"  # in every error of a proxy for a lasting refusal
 CLOSED_BY_PEER: Final = "closed by the client"  # a value of Session.close_reason
 RESET_BY_PEER: Final = "connection reset"  # another

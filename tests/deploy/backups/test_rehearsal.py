@@ -78,15 +78,6 @@ def test_each_shard_needs_room_for_its_own_keys(source):
             outcome(*rooms)
 
 
-@pytest.mark.parametrize(("databases", "exposed"), [(None, "shard:0"), (frozenset({1}), "shard:0, shard:1")])
-def test_a_member_of_0_12_keeps_no_single_database_and_does_not_tell_its_room(source, databases, exposed):
-    shards = primaries((1 << 30, 1 << 30), UNLIMITED)
-    for each in shards:
-        del each.facts["spare-bytes"]
-    _, [warning] = rehearse(source, replace(REPLACE, databases=databases), shards, Progress())
-    assert warning.startswith(f"{exposed} may have to delete the old keys")
-
-
 @pytest.mark.parametrize("is_guest", [False, True])
 def test_beside_the_nodes_the_portions_are_small_and_add_up_to_the_same(source, monkeypatch, is_guest):
     emptied = Mock(wraps=rehearsal._empty)

@@ -191,21 +191,6 @@ async def test_a_failure_says_what_has_become_of_the_old_keys(owner, monkeypatch
     assert ("old keys" in owner.said) == ("old keys" in text)
 
 
-async def test_a_failure_at_a_member_of_0_12_promises_no_old_keys(owner, monkeypatch):
-    ask_primaries = module._ask_primaries
-
-    async def as_in_0_12(*arguments):
-        primaries = await ask_primaries(*arguments)
-        for each in primaries:
-            del each.facts["spare-bytes"]
-        return primaries
-
-    monkeypatch.setattr(module, "_ask_primaries", as_in_0_12)
-    monkeypatch.setattr(module, "_load", AsyncMock(side_effect=NotYet("lost")))
-    assert await owner.restore(ONE_DATABASE) == 1
-    assert owner.said.startswith("lost. The chosen databases may be empty")
-
-
 async def test_every_key_reaches_its_shard_and_a_restore_says_what_it_lacks(nursery, tmp_path, saved):
     ours = await start_ours(nursery, tmp_path, 2)
     manifest = find_source([saved]).manifest

@@ -5,7 +5,6 @@ import trio
 
 from client.ports import free_port
 from client.resp import encode_command
-from node.engine.proxy.backends import Backend
 from node.engine.proxy.batches import Plan
 from router.proxy.batches import new_plan
 from router.proxy.unconfirmed_writes import SLOT_GROUP
@@ -109,9 +108,6 @@ async def connected_to_two_shards(cluster):
     cluster.share([(0, 8_191, "b"), (8_192, 16_383, "a")])  # each node has the key of its name
     await cluster.send("GET a|GET b")
     assert await cluster.outcome(2) == 1
-    for session in cluster.router.pump.sessions.values():
-        if isinstance(session, Backend):
-            session.fences_transactions = True  # as a real node says in its HELLO
     for commands in cluster.commands.values():
         commands.clear()
 

@@ -152,16 +152,6 @@ def test_the_last_duplicate_wins_in_objects_of_any_size(ours: Ours) -> None:
         assert ask(ours, "JSON.OBJLEN k") == f":{count}"
 
 
-def test_the_member_filter_of_0_12_is_refused_with_its_replacement(ours: Ours) -> None:
-    ask(ours, 'JSON.SET k $ {"users":{"ann":{"active":true},"bob":{"mail":"b"}}}')
-    for command in ("GET", "DEL"):
-        refusal = ask(ours, f"JSON.{command} k $.users[*,*][?(!@.active)]")
-        assert refusal.startswith("-ERR a filter cannot follow [*,*]")
-
-    assert ask(ours, f"JSON.DEL k {refusal.split()[-1]}") == ":1"
-    assert ask(ours, "JSON.GET k") == '{"users":{"ann":{"active":true}}}'
-
-
 def test_limits_bind_clients_but_not_replicas(ours: Ours) -> None:
     replica = Ours("json.max-document-size=10")
     link = replica.connect()

@@ -211,9 +211,6 @@ def test_a_write_changes_exactly_the_values_that_its_path_selects(node: Ours, na
         before = text(at(root))
         path, places = random_path(chance, root)
         node.call(b"JSON.SET", b"k", b"$", before)
-        if "[*,*][?" in path:
-            assert node.call(b"JSON.GET", b"k", path.encode()).startswith(b"-ERR a filter cannot follow")
-            continue
         assert get(node, path.encode()) == text([at(place) for place in places]), (path, before)
         may_insert = name in ("SET", "MSET", "MERGE") and path.endswith("']") and not places
         has_empty = name == "ARRINSERT" and any(at(place) == [] for place in places)  # it has no index -1

@@ -21,8 +21,6 @@ def encoded(lines):
 @pytest.fixture
 def nodes():
     made = Nodes()
-    for backend in made.backends:
-        backend.fences_transactions = True
     made.pool.gatherers = {"dbsize": lambda client, _: client.gather(SLOTS, total)}
     return made
 
@@ -43,12 +41,6 @@ def test_nothing_waits_for_a_transaction_or_a_reply_of_the_router(nodes):
     assert client.take_output() == (
         b":7\r\n+PONG\r\n" + QUEUED + b"*2\r\n:1\r\n:2\r\n$1\r\nx\r\n*2\r\n$1\r\n2\r\n$1\r\nc\r\n+PONG\r\n"
     )
-
-
-def test_a_request_waits_for_a_transaction_at_a_node_that_would_not_fence_it(nodes):
-    nodes.backends[0].fences_transactions = False
-    nodes.client().feed(encoded(f"{TRANSACTION}|INCR {A}"))
-    assert sent(nodes)[0] == encoded(TRANSACTION)
 
 
 @pytest.mark.parametrize("before", [f"INCR {B}", "PUBLISH news 1"])
