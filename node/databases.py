@@ -210,7 +210,7 @@ def database_fields(engine: Engine) -> Iterator[tuple[str, object]]:
         return
     keyspace, layout = engine.keyspace, engine.database_layout
     wholes = _wholes(engine)
-    if layout.isolated:  # otherwise a router with router-prefix-databases may have stored them
+    if layout.isolated:  # otherwise a router with a lower cluster-databases may have stored them
         wholes = {number: each for number, each in wholes.items() if layout.is_prefixed(number)}
     for number, each in wholes.items():
         if number != layout.reserved or layout.is_whole(number):

@@ -615,6 +615,7 @@ def make_router(
     settings = [f"{name}={value}" for name, value in flags.items() if value is not None]
     settings += ["cluster-enabled=yes", *options.set]
     config = Config.load(options.config, settings, piped=options.piped, directives=options.directives)
+    config.refuse_retired()
     if not (config.integer("port") or config.integer("tls-port")):
         raise ConfigError(f"port 0: a router needs a port or a tls-port, 1 to {PORT_MAX}")
     set_log_format(config.text("log-format"))  # the service may log before `settled`

@@ -74,6 +74,7 @@ async def _running_shape(directory: Path) -> Shape:
 def file_text(directory: Path, layout: Layout, shape: Shape) -> str:
     """The file that gives each host what it has now. It also sets the files of `--app-config` aside."""
     shared = Config.load(directory / SHARED_FILE if (directory / SHARED_FILE).exists() else None)
+    shared.refuse_retired()
     wheel = next(directory.glob(WHEELS), None)
     keys = {
         "machines": _hosts(layout.zones),

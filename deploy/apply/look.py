@@ -31,6 +31,7 @@ from gossip.shape import Shape
 from node.config.cluster_parameters import why_not_shared
 from node.config.config import Config
 from node.config.redis_conf import BY_ANY_NAME
+from node.config.retired import PREFIX_DATABASES, decides_keys
 from node.version import GRAPEVINE_VERSION, numbers_of
 
 SSH_AT_ONCE: Final = 8  # an sshd that is a jump host drops connections above 10
@@ -190,7 +191,9 @@ async def _overrides(file: ClusterFile, address: Address) -> list[str]:
 
 def _hidden_keys(file: ClusterFile, before: Config | None) -> Iterator[str]:
     """The change after which clients would look for their keys elsewhere."""
-    if before is not None and before.show("spread-databases") != file.shared.show("spread-databases"):
+    if before is None or decides_keys(PREFIX_DATABASES, before.shown() | before.retired):
+        return  # the setting must take the place of that parameter
+    if before.show("spread-databases") != file.shared.show("spread-databases"):
         yield (
             "the file changes drop-in or spread-databases, which would hide keys: undo that, and move the"
             " keys with grapevine database"

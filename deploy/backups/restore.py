@@ -330,7 +330,7 @@ def _warn(primaries: Sequence[Primary], source: BackupSource, strays: int, repor
     for number in _lines_of(primaries, "doubtful-databases"):
         reporter.note(
             f"warning: the backup's database {number} is whole, but cluster-databases spreads it here."
-            " Its keys appear only at a router with router-prefix-databases yes"
+            f" Its keys appear in database 0, and begin with {{db{number}}}:"
         )
     if any(each.facts.get("captured") for each in primaries):
         reporter.note(

@@ -13,7 +13,7 @@ from client.topology import Address
 from deploy.access_options import add_access
 from deploy.commands.common_options import database
 from deploy.commands.target import any_member
-from deploy.operations.pattern_deletion import PatternDeletion, first_database, glob_of
+from deploy.operations.pattern_deletion import PatternDeletion, glob_of
 from node.recorders.audit_log import quoted
 
 if TYPE_CHECKING:
@@ -38,8 +38,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace, screen: Screen) -> int:
     address = any_member(options)
-    # Clients send no SELECT for a URL's database 0, so they stay where `router-database` has put them.
-    in_url = (options.url.database or None) if options.url else 0
+    in_url = options.url.database if options.url else 0
     number = in_url if options.db is None else options.db
     return delete(address, options.match, number, screen, agreed=options.yes, dry_run=options.dry_run)
 
@@ -47,18 +46,13 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
 def delete(
     address: Address,
     pattern: str,
-    database: int | None,
+    database: int,
     screen: Screen,
     *,
     agreed: bool,
     dry_run: bool = False,
 ) -> int:
-    """Counts, asks unless `agreed`, and deletes. Returns 0 if no matching key is left, 130 after Ctrl-C.
-
-    Args:
-        database: None for the one in which a connection to `address` starts.
-    """
-    database = trio.run(first_database, address) if database is None else database
+    """Counts, asks unless `agreed`, and deletes. Returns 0 if no matching key is left, 130 after Ctrl-C."""
     deletion = PatternDeletion(glob_of(os.fsencode(pattern)), database, screen.progress)
     status = 0
     try:

@@ -20,7 +20,7 @@ from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 _OF_EACH_SIDE: Final = (
     "tls-", "protected-mode", "router-proxy-address", "spread-databases", "cluster-databases", "namespace",
 )  # fmt: skip
-_ALSO_COMPARED: Final = ("rename-command", "enable-debug-command", "router-database")
+_ALSO_COMPARED: Final = ("rename-command", "enable-debug-command")
 _NAMES: Final = sorted(
     each.name
     for each in EFFECTIVE_PARAMETERS

@@ -37,6 +37,7 @@ from node.config.parameter_kinds import (
 from node.config.persistence_parameters import FileName, SaveRules
 from node.config.rate_limits import RateLimits
 from node.config.redis_conf import BY_ANY_NAME, DIRECTIVES, OUTDATED
+from node.config.retired import RETIRED, replacement_of
 from node.config.security_parameters import Networks, Renames
 from node.config.service_parameters import FileMode, ShutdownOptions
 
@@ -158,6 +159,7 @@ def parameter_rules() -> str:
     rules = {name: rule_of(parameter.kind) for name, parameter in BY_ANY_NAME.items()}
     rules |= {name: {} for name in (*OUTDATED, "include", "user")}
     rules |= {name: {"refused": reason} for name, reason in DIRECTIVES.items()}
+    rules |= {name: {"refused": replacement_of(name)} for name in RETIRED}
     pairs = [
         {"longer": _with_default(longer), "shorter": _with_default(shorter), "times": times}
         for longer, shorter, times in MUST_EXCEED

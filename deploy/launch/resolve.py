@@ -78,6 +78,7 @@ def _for_running(facts: Facts) -> Spec:
     if facts.occasion is not Occasion.RESTART:
         return spec
 
+    plan.config.refuse_retired()  # its routers would not come back
     ends_command = lifetimes(hides_cluster=facts.hides_cluster)[Source.COMMAND]
     if Event.EDIT in ends_command:
         spec = replace(spec, displaced=settled.edited)

@@ -99,8 +99,7 @@ def check_shared(shared: Config, members: Sequence[Member]) -> None:
     hides_cluster = shared.text("router-mode") == "proxy" and shared.flag("router-hide-cluster")
     if any(each.has_app_config for each in members) and not hides_cluster:
         raise PlanError("app-config needs a cluster that was made with drop-in = true")
-    if shared.integer("router-database") and not has_proxy:
-        raise PlanError(f"router-database needs router-mode proxy or {PROXY_PORT}")
+    shared.refuse_retired()
     shared.lines(shared.given)  # raises ConfigError for a value that no file can hold
     if shared.user_lines or not shared.given.isdisjoint(_CHECKED_BY_NODES):
         _check_as_node(shared)

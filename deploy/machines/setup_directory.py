@@ -45,6 +45,7 @@ from deploy.spec.proxy_port import refuse_other_layout
 from deploy.spec.settings import SharedSettings
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, read_typed, replace_file
+from node.config.retired import RETIRED
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
@@ -154,7 +155,9 @@ def _shared(options: SetupOptions, members: Sequence[Member], *, is_new: bool) -
 
     if not is_new:
         check_secrets(directory)
-        refuse_other_layout(SharedSettings(Config.load(file).shared()), SharedSettings(options.settings))
+        before = Config.load(file)
+        retired = (f"{name}={text}" for name, text in before.retired.items())
+        refuse_other_layout(SharedSettings([*before.shared(), *retired]), SharedSettings(options.settings))
     return shared
 
 
@@ -168,9 +171,10 @@ def _keep_settings(file: Path, shared: Config) -> None:
     """Puts the values of --set into the user's file. Its other lines stay."""
     if not file.exists():
         replace_file(file, b"# Parameters for all processes. After a change, run grapevine setup again.\n")
-    if shared.on_command_line or shared.typed_users:
+    if shared.on_command_line or shared.typed_users or shared.retired:
         old = ConfigFile.read(file)
-        old.write(shared.updated(old.lines, shared.on_command_line, shared.typed_users))
+        lines = [each for each in old.lines if each.partition(" ")[0] not in RETIRED]
+        old.write(shared.updated(lines, shared.on_command_line, shared.typed_users))
 
 
 def _write_containers(

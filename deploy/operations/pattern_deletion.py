@@ -432,13 +432,3 @@ def _accepted(address: Address, reply: Reply) -> Reply:
 
 def _refuses_key(reply: Reply) -> bool:
     return isinstance(reply, ErrorReply) and reply.code == "NOPERM" and "to run the" not in reply.text
-
-
-async def first_database(address: Address) -> int:
-    """The database in which a connection to `address` starts. Raises Failed."""
-    try:
-        async with connect(address) as node:
-            now = await selection_of(node)
-    except NoAnswer as error:
-        raise Failed(explain_no_answer(address, reason_of(error))) from None
-    return 0 if now is None else now.number

@@ -20,11 +20,8 @@ if TYPE_CHECKING:
 _GUARDS: Final = ("requirepass", DEFAULT_USER, "aclfile")
 _OF_MEMBERS: Final = frozenset({"masteruser", "masterauth", USER + MEMBER_USER, DATABASES_LIMIT})
 _FIND_THE_DATA: Final = frozenset(
-    {
-        "appendfilename", "encryption-key-file", "spread-databases", "cluster-databases", "router-database",
-        "router-prefix-databases",
-    }
-)  # fmt: skip
+    {"appendfilename", "encryption-key-file", "spread-databases", "cluster-databases"}
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,7 @@ from client.topology import Address, EndpointPorts
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
 from gossip.slots import SLOT_COUNT
 from node.config.config import Config, ConfigError
+from node.config.retired import RETIRED, is_default, replacement_of
 from node.config.service_parameters import OWN_PORT
 
 if TYPE_CHECKING:
@@ -369,7 +370,7 @@ def shared_config(
     if isinstance(lines, ConfigError):
         raise lines
     file = directory / PROCESSES_CONF if lines else None
-    return Config.load(file, settings, lines=lines, is_memcached=is_memcached)
+    return Config.load(file, settings, lines=lines, is_memcached=is_memcached, is_stored=True)
 
 
 def is_beside_bus(router_port: int, node_ports: Sequence[int]) -> bool:
@@ -378,11 +379,14 @@ def is_beside_bus(router_port: int, node_ports: Sequence[int]) -> bool:
 
 
 def refuse_own_to_each(settings: SharedSettings) -> None:
-    """Raises PlanError for a setting that the processes cannot share."""
+    """Raises PlanError for a setting that the processes cannot share, or whose parameter is gone."""
     if refused := settings.only(OWN_TO_EACH):
         raise PlanError(
             f"--set {refused[0]}: each process has its own; leave it out, and see --port and --dir"
         )
+    for name, text in settings.only(RETIRED).values.items():
+        if not is_default(name, text):
+            raise PlanError(f"--set {name}={text}: {replacement_of(name, text)}")
 
 
 def check_router_count(count: int) -> None:

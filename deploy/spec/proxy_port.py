@@ -12,6 +12,7 @@ from client.ports import LOCAL_HOST
 from deploy.spec.listeners import ports_of
 from deploy.spec.plan import PROXY_PORT, ClusterPlan, PlanError
 from deploy.spec.settings import SharedSettings
+from node.config.retired import PREFIX_DATABASES, decides_keys
 
 if TYPE_CHECKING:
     from deploy.spec.facts import Ports
@@ -73,6 +74,8 @@ def _would_refuse_clients(settings: SharedSettings) -> bool:
 def refuse_other_layout(before: SharedSettings, changes: SharedSettings) -> None:
     """Raises PlanError if these changes to an existing cluster's settings could hide keys."""
     name = "spread-databases"
+    if decides_keys(PREFIX_DATABASES, before.values):  # the setting must take its place
+        return
     if changes.has(name) and changes.get(name).split() != before.get(name).split():
         raise PlanError(
             f"{name}={changes.get(name)}: the cluster must check its keys first. While it runs, use grapevine"

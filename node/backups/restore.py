@@ -193,7 +193,7 @@ class ShardRestore:
             self.left_out[f"namespaces that cannot be read: {reason}"] = None
 
     def doubtful_databases(self, session: Session) -> list[int]:
-        """Those with keys that only router-prefix-databases reaches, as `cluster-databases` spreads them."""
+        """The backup's whole ones that `cluster-databases` spreads here. Their keys keep the prefix."""
         here = self._engine.database_layout
         if self.setting_to_adopt or here.isolated or not self._engine.cluster:
             return []

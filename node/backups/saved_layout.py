@@ -42,7 +42,7 @@ def saved_whole(aux: Aux, here: DatabaseLayout | None = None) -> list[int]:
         return []
     whole = _saved_layout(aux, here.count if here else 0).whole
     if SNAPSHOT_FIELD not in aux and here is not None and not here.isolated:
-        whole = here.whole  # a router with router-prefix-databases reads the others under their stored names
+        whole = here.whole  # the others keep their stored names, because both kinds may have keys
     return [0, *whole] if names == STORED_NAMES else whole
 
 

@@ -45,6 +45,8 @@ from node.config.redis_conf import (
     instead_of_module,
 )
 from node.config.redis_defaults import DEFAULTS, MEMCACHED_DEFAULTS
+from node.config.retired import RETIRED, STORED_HEADINGS, decides_keys, is_default, replacement_of
+from node.config.siblings import Siblings
 from node.config.size_advice import size_advice
 
 type Apply = Callable[[Value], None]
@@ -137,6 +139,9 @@ class Config:
         self._started_in = Path()  # where the file was first read, if the process changes into `dir`
         self._include_from = Path()  # where Redis would be by now: it changes into each `dir` at that line
         self._modules: list[str] = []  # the paths in `loadmodule` lines
+        self.retired: dict[str, str] = {}  # the values of parameters that are gone: see retired.py
+        self._stored_places: set[str] = set()  # the files that a release has written
+        self._retired_at: dict[str, str] = {}
 
     @classmethod
     def load(
@@ -149,6 +154,7 @@ class Config:
         directives: Sequence[Sequence[str]] = (),
         defaults: str = "grapevine",
         is_memcached: bool = False,
+        is_stored: bool = False,
     ) -> Config:
         """Reads a file and then the command line, which wins.
 
@@ -161,6 +167,7 @@ class Config:
             directives: more lines, as the words of each `--name value ...`.
             defaults: a key of DEFAULTS.
             is_memcached: MEMCACHED_DEFAULTS override those.
+            is_stored: an earlier release may have stored the file and the settings.
 
         Raises:
             ConfigError: lists all problems.
@@ -195,6 +202,8 @@ class Config:
         config.user_lines = [line for line in in_files if line.partition(" ")[0] not in given]
         config.user_lines += given.values()
         config.typed_users, config.included_users = given, included
+        if not is_stored:
+            problems |= config._retired_by_user()
         if problems:
             shown = list(problems.values())[:_PROBLEMS_SHOWN]
             more = len(problems) - len(shown)
@@ -215,6 +224,25 @@ class Config:
                     f" {times} x {shorter} ({config.integer(shorter)})"
                 )
         return config
+
+    def refuse_retired(self) -> None:
+        """Raises ConfigError if a stored parameter that is gone has decided where routers find the keys."""
+        values = self.shown() | self.retired if self.retired else {}
+        for name, text in self.retired.items():
+            if decides_keys(name, values):
+                raise ConfigError(
+                    f"{replacement_of(name, text)}. To go on without it: --set {name}={RETIRED[name]}"
+                )
+
+    def _retired_by_user(self) -> dict[str, str]:
+        """A problem for each parameter that is gone. A launcher passes on what its cluster has stored."""
+        return {
+            where: f"{where}: {replacement_of(name, self.retired[name])}"
+            for name, where in self._retired_at.items()
+            if not is_default(name, self.retired[name])
+            and where.rpartition(":")[0] not in self._stored_places
+            and Siblings.of(self) is None
+        }
 
     # --- reading -------------------------------------------------------------------------------------
 
@@ -640,6 +668,8 @@ class Config:
         except UnreadableFile as reason:
             problems[str(file)] = str(reason)
             return
+        if lines and lines[0].startswith(STORED_HEADINGS):
+            self._stored_places.add(str(file))
         self._load_lines(lines, str(file), problems, depth)
 
     def _load_lines(self, lines: Sequence[str], source: str, problems: dict[str, str], depth: int) -> None:
@@ -690,6 +720,9 @@ class Config:
     def _load_value(
         self, name: str, text: str, where: str, problems: dict[str, str], *, in_file: bool = False
     ) -> None:
+        if name.lower() in RETIRED:
+            self.retired[name.lower()], self._retired_at[name.lower()] = text, where
+            return
         parameter = BY_ANY_NAME.get(name.lower())
         if parameter is None:
             problems[where] = f"{where}: {describe_unknown(name)}"
@@ -794,6 +827,8 @@ def _user_of(line: str) -> str | None:
 
 def describe_unknown(name: str) -> str:
     """Says that no parameter has this name, and suggests a similar one."""
+    if name.lower() in RETIRED:
+        return replacement_of(name.lower())
     why = DIRECTIVES.get(name.lower())
     if why is not None:
         return f"'{name}' is not possible here: {why}"

@@ -677,16 +677,6 @@ ROUTER_PARAMETERS = (
         " address at which the connection arrived (docs/reference/proxy.md).",
     ),
     Parameter(
-        "router-prefix-databases", _YES_NO, False, runtime=False, grapevine_only=True,
-        doc="While `spread-databases` is empty, this router keeps every database beyond 0 whole, even if"
-        " `cluster-databases` is above 1.",
-    ),
-    Parameter(
-        "router-database", Integer(0, 16383), 0, runtime=False, grapevine_only=True,
-        doc="The database in which the Redis clients of a proxy start. `spread-databases` can make database 0"
-        " whole instead, which keeps the databases apart.",
-    ),
-    Parameter(
         "router-timeout-ms", Integer(100, 600000), 10000, unit="ms", grapevine_only=True,
         doc="At the proxy, how long a request waits for a node's reply, including failovers and slot"
         " migrations, but not a long script or a stalled primary. After that the client is disconnected."

@@ -55,6 +55,7 @@ from node.config.parameters import (
     SCRIPT_PARAMETERS,
 )
 from node.config.persistence_parameters import PERSISTENCE_PARAMETERS
+from node.config.retired import RETIRED
 from node.config.security_parameters import SECURITY_PARAMETERS
 from node.config.service_parameters import SERVICE_PARAMETERS
 from node.config.tiering_parameters import TIERING_PARAMETERS
@@ -416,7 +417,7 @@ BY_ANY_NAME: Final[Mapping[str, Parameter]] = {
 }  # fmt: skip
 
 # The valid first words of a configuration line or a command-line option.
-FIRST_WORDS: Final = frozenset({*BY_ANY_NAME, *DIRECTIVES, *OUTDATED, "include", "user"})
+FIRST_WORDS: Final = frozenset({*BY_ANY_NAME, *DIRECTIVES, *OUTDATED, *RETIRED, "include", "user"})
 
 
 def instead_of_module(path: str) -> str:

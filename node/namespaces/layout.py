@@ -38,8 +38,6 @@ class Layout(NamedTuple):
         memory_bytes = ram_bytes and ram_bytes + config.integer("tiering-max-bytes")
         databases = layout_of(config)
         whole = databases.whole
-        if config.flag("router-prefix-databases") and not databases.isolated:
-            whole = list(range(1, count))
         if config.flag("cluster-enabled"):
             return cls(databases.spread, whole, memory_bytes)
         has_proxy = config.text("router-mode") == "proxy" or config.integer("router-proxy-port")

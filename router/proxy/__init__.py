@@ -18,7 +18,7 @@ fan_out                Merges the replies to commands that go to every primary.
 identity               What the clients of one node connection have in common.
 info                   INFO with the primaries' data added up.
 info_rules             Where each field of INFO and CLIENT LIST comes from.
-key_events             Which subscriptions get keyspace events, and under which names.
+key_events             Which subscriptions get keyspace events.
 loading                Whether the data is still being loaded, or cannot be saved, for PING and INFO.
 memcached              The proxy's memcached port and its cluster-wide commands.
 message_order          Keeps a publisher's messages in order when another node takes over.

@@ -64,10 +64,7 @@ class ConnectionCommands:
         return b"+OK\r\n"
 
     def _selected(self, before: Identity, word: bytes) -> Identity:
-        identity = self._states.in_database(before, selected(word, self._states.layout_of(before).count))
-        if identity.layout is None:
-            return identity
-        return replace(identity, layout=replace(identity.layout, zero_is_own=False))
+        return self._states.in_database(before, selected(word, self._states.layout_of(before).count))
 
     async def _tracking_info(
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]

@@ -110,7 +110,7 @@ class Identity:
         naming = encode_command("HELLO", self.resp, *claim, "SETNAME", ROUTER_NAME)
         if (layout := self.layout) is None:
             return [naming, encode_command("HELLO"), encode_command("HELLO")]
-        told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated), int(layout.zero_is_own))
+        told = ("DATABASES", layout.count, len(layout.spread), int(layout.isolated), 0)
         return [naming, encode_command("HELLO", "ROUTER", *told), encode_command("HELLO")]
 
     def change_from(self, before: Identity) -> list[bytes]:

@@ -338,7 +338,7 @@ class NodeConnections:
     def forbidden(self) -> bytes | None:
         """The error that a node would give this user for selecting the database; None if there is none.
 
-        With `router-database`, a client is in a database without having asked for it, even before its login.
+        A client is in a whole database 0 without having asked for it, even before its login.
         Connecting anyway would only fill the nodes' ACL LOG.
         """
         return self.forbids(self.identity)

@@ -128,7 +128,6 @@ from gossip.alarm import Alarm
 from node.command_facts import ProxyRule
 from node.commands import all_commands, commands_by_name, find_command
 from node.commands.arguments import shown
-from node.config.config import StartError
 from node.context import process_with
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.proxy.backends import Backend, Pool
@@ -218,19 +217,16 @@ class Proxy:
         Args:
             engine: the router's engine, with its complete command table.
             siblings: None if the router shares no ports.
-        Raises:
-            StartError: `router-database` does not fit the other parameters.
         """
         self._engine = engine
         self._pump = pump
         self._config = config
         self._routings = routings_of(engine.registry, all_commands())
 
-        spread = 1 if config.flag("router-prefix-databases") else config.integer("cluster-databases")
+        spread = config.integer("cluster-databases")
         self._unset_layout = DatabaseLayout(
             max(spread, config.integer("databases")), frozenset(range(spread))
         )
-        self._first_database = self._checked_first_database()
 
         data_commands = {
             each.name
@@ -328,19 +324,9 @@ class Proxy:
     def _has_port(self) -> bool:
         return self._config.text("router-mode") == "proxy" or self._config.integer("router-proxy-port") > 0
 
-    def _checked_first_database(self) -> int:
-        number = self._config.integer("router-database")
-        if number and not self._has_port():
-            raise StartError("router-database needs router-mode proxy or router-proxy-port")
-        if number >= self._unset_layout.count:
-            raise StartError(
-                f"router-database {number} does not exist: set databases to {number + 1} or more"
-            )
-        return number
-
     def _find_first_identity(self, *, reads: bool, isolated: bool) -> Identity:
-        layout = replace(self._unset_layout, isolated=isolated, zero_is_own=self._first_database > 0)
-        return self.states.in_database(Identity(reads=reads, layout=layout), self._first_database)
+        layout = replace(self._unset_layout, isolated=isolated)
+        return self.states.in_database(Identity(reads=reads, layout=layout), 0)
 
     def _keep_hot(self, keep_ms: int) -> None:
         self.hot.keep_ms = keep_ms
@@ -354,7 +340,6 @@ class Proxy:
         yield "grapevine_hot_key_answers", self.hot.answered
         yield "grapevine_hot_key_spread", self.hot.spread
         yield "grapevine_node_connections", len(self._pump.sessions) - clients
-        yield "grapevine_router_database", self._config.integer("router-database")
         yield "grapevine_split_batches", self._batches.count
         yield from self._crossslot.info_fields(self._engine.database_layout, splits=self._config.flag(SPLITS))
 
@@ -535,8 +520,7 @@ class Proxy:
             self.states.show(client, name, words)
 
         if name in SUBSCRIPTION_COMMANDS:
-            is_unnamed = self._first_database and client.proxy_layout and client.proxy_layout.zero_is_own
-            self.states.subscribers.take(client, name, words, self._first_database if is_unnamed else 0)
+            self.states.subscribers.take(client, name, words)
         elif name == "memcached|login":  # the session has already confirmed the login
             self.states.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked

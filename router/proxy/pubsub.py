@@ -29,7 +29,6 @@ from node.engine.proxy.subscriptions import Change, Subscription, SubscriptionCh
 from node.engine.proxy.uplink_requests import share_commands
 from node.engine.requests.withheld_channels import TOPIC_OF_ALL, among, topic_of
 from router.proxy.attempts import timed_out
-from router.proxy.key_events import as_of_zero, name_at_nodes
 from router.proxy.message_order import MessageOrder
 from router.proxy.retries import REFUSALS
 from router.proxy.uplinks import ALL_TOPICS, COMPLETE, TOLD, Uplink
@@ -65,8 +64,6 @@ class SharedSubscriptions(SubscriptionChanges):
 
     routes: SlotOwners
     uplinks: dict[Address | None, Uplink]
-    name_at_nodes = staticmethod(name_at_nodes)
-    as_of_zero = staticmethod(as_of_zero)
 
     def __init__(
         self,

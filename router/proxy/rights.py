@@ -49,11 +49,8 @@ def database_refusal(engine: Engine, identity: Identity) -> bytes | None:
     match _denial(engine, user, _checked_selection(engine, identity)):
         case "database":
             return b"NOPERM No permissions to access database"
-        case "command":
-            # Nobody's SELECT has been checked if `router-database` has put the client here.
-            is_unchecked = identity.layout is not None and identity.layout.zero_is_own
-            if is_unchecked or not _sets_state_first(engine, identity, reading=False):
-                return NO_SELECT % user.name
+        case "command" if not _sets_state_first(engine, identity, reading=False):
+            return NO_SELECT % user.name
     return None
 
 

@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.cluster.access import PASSWORD, open_socket
+from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, grapevine, running_cluster
 from tests.support.oracle import Wire
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
-SETTINGS = ("router-mode=proxy", "cluster-databases=2", "router-database=2", "appendonly=no")
+SETTINGS = ("router-mode=proxy", "cluster-databases=2", "appendonly=no")
 OK, NOPERM = b"+OK\r\n", b"-NOPERM No permissions to access database\r\n"
 
 
@@ -47,23 +47,9 @@ def add_user(cluster: LocalCluster, name: str, rules: str) -> None:
     wait_until(lambda: all(name in cluster.node(port).acl_users() for port in cluster.ports), "the user")
 
 
-def test_clients_start_in_the_database_of_the_router(cluster: LocalCluster) -> None:
+def test_a_whole_database_has_its_own_indexes(cluster: LocalCluster) -> None:
     with talking(cluster.router_port) as say:
-        for _ in range(2):
-            assert [say("SET a 1"), say("RENAME a b")] == [OK, OK]
-            assert [say(line) for line in ("MULTI", "SELECT 2", "GET b", "EXEC")][-1].endswith(b"\r\n1\r\n")
-            assert [say("SELECT 0"), say("EXISTS b")] == [OK, b":0\r\n"]
-            assert [say("RESET"), say("GET b")[:7], say(f"AUTH {PASSWORD}")] == [
-                b"+RESET\r\n",
-                b"-NOAUTH",
-                OK,
-            ]
-    assert all("errorstat_NOAUTH" not in cluster.node(port).info("errorstats") for port in cluster.ports)
-
-
-def test_the_database_of_the_router_has_its_own_indexes(cluster: LocalCluster) -> None:
-    with talking(cluster.router_port) as say:
-        assert [say("FT.CREATE i SCHEMA t TAG"), say("HSET a t x")] == [OK, b":1\r\n"]
+        assert [say("SELECT 2"), say("FT.CREATE i SCHEMA t TAG"), say("HSET a t x")] == [OK, OK, b":1\r\n"]
         assert say("FT.SEARCH i * NOCONTENT") == b"*2\r\n:1\r\n$1\r\na\r\n"
         assert [say("SELECT 0"), say("FT._LIST")] == [OK, b"*0\r\n"]
 
@@ -71,6 +57,7 @@ def test_the_database_of_the_router_has_its_own_indexes(cluster: LocalCluster) -
 def test_info_adds_up_the_primaries(cluster: LocalCluster) -> None:
     add_user(cluster, "monitor", "resetdbs +info +config|get")
     with talking(cluster.router_port) as say:
+        assert say("SELECT 2") == OK
         for line in ("MSET a 1 b 1 c 1", "EXPIRE a 100", "SELECT 0", "MSET a 1 b 1", "SELECT 1", "SET a 1"):
             assert say(line) in (OK, b":1\r\n")
     for protocol in (2, 3):
@@ -90,7 +77,7 @@ def test_info_adds_up_the_primaries(cluster: LocalCluster) -> None:
 
 
 def test_info_does_not_wait_for_a_frozen_primary(cluster: LocalCluster) -> None:
-    client = cluster.node(cluster.router_port, socket_timeout=2)
+    client = cluster.node(cluster.router_port, db=2, socket_timeout=2)
     client.mset({"a": 1, "b": 1})
     wait_until(lambda: client.info().get("db2", {}).get("keys") == 2, "the keys in INFO")
     pid = cluster.pid(cluster.ports[0])
@@ -109,8 +96,8 @@ def test_users_keep_to_their_databases(cluster: LocalCluster) -> None:
     with talking(cluster.router_port) as say:
         for number in (2, 1, 0):
             assert [say("RESET"), say(f"AUTH in{number} x")] == [b"+RESET\r\n", OK]
-            assert say("DBSIZE") == (b":0\r\n" if number == 2 else NOPERM)
-            assert say("GET a") == (b"$-1\r\n" if number == 2 else NOPERM)
+            assert say("DBSIZE") == (b":0\r\n" if number == 0 else NOPERM)
+            assert say("GET a") == (b"$-1\r\n" if number == 0 else NOPERM)
             assert [say(f"SELECT {each}") == OK for each in range(4)] == [each == number for each in range(4)]
             assert [say(f"SET a {number}"), say("FLUSHALL"), say("MOVE a 3")[:1]] == [OK, NOPERM, b"-"]
             assert [say(line) for line in ("MULTI", "GET a", "EXEC")][-1] == b"*1\r\n$1\r\n%d\r\n" % number
@@ -125,12 +112,12 @@ def test_users_keep_to_their_databases(cluster: LocalCluster) -> None:
             assert say("FLUSHDB") == OK
             assert [say("AUTH in2 x"), say("CLIENT PREFIX {db2}:")] == [OK, OK]
             assert say("CLUSTER GETKEYSINSLOT 0 1") == NOPERM
-    assert cluster.node(cluster.router_port).get("a") == b"2"
+    assert cluster.node(cluster.router_port, db=2).get("a") == b"2"
 
 
 def test_a_transaction_does_not_take_one_shard_for_the_database(cluster: LocalCluster) -> None:
     with talking(cluster.router_port) as say:
-        assert say("SET a 1") == OK
+        assert [say("SELECT 2"), say("SET a 1")] == [OK, OK]
         assert [say(line) for line in ("MULTI", "DBSIZE", "EXEC")][-1] == b"*1\r\n:1\r\n"
         for number in (0, 1):
             assert say(f"SELECT {number}") == OK

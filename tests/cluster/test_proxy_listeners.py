@@ -31,7 +31,6 @@ DATABASES = range(4)
 LAYOUTS = {
     "all whole": (1, ["spread-databases=none"]),
     "mixed, three shards": (3, ["spread-databases=0 2"]),
-    "router-database": (1, ["router-database=1"]),
     "group": (0, []),
 }
 
@@ -279,23 +278,15 @@ def test_such_a_message_reaches_the_subscribers_at_the_channels_node(connect, cl
         assert listener.take_pushes(1) == [b">" + encode_command("smessage", channel, "x")[1:]]
 
 
-@pytest.mark.parametrize("layout", ["router-database"], indirect=True)
-def test_a_client_that_has_not_selected_takes_the_routers_database_for_zero(play):
-    play(
-        "listener: SUBSCRIBE __keyevent@0__:set",
-        "listener: PSUBSCRIBE __keyspace@0__:*",
-        "listener: CLIENT TRACKING ON BCAST",
-        "writer: SET k 1",
-    )
-
-
-@pytest.mark.parametrize("layout", ["router-database"], indirect=True)
+@pytest.mark.parametrize("layout", ["all whole"], indirect=True)
 def test_a_client_at_a_node_is_told_of_a_whole_database_only_within_it(connect, cluster, port):
     outside, confined = connect(cluster.port), connect(cluster.port)
     outside("CLIENT TRACKING ON BCAST PREFIX {db1}:")
     confined("CLIENT PREFIX {db1}:app:")
     confined("CLIENT TRACKING ON BCAST")
 
-    connect(port)("SET app:s 1")
+    writer = connect(port)
+    writer("SELECT 1")
+    writer("SET app:s 1")
     assert ReplyParser().feed(b"*" + confined.take_pushes(1)[0][1:]) == [[b"invalidate", [b"s"]]]
     assert (outside("PING"), outside.take_pushes(0)) == (b"+PONG\r\n", [])

@@ -184,13 +184,10 @@ def test_without_the_setting_each_router_keeps_its_own_layout(tmp_path):
     with running_cluster(
         tmp_path / "cluster", shards=1, replicas=0, settings=settings, secured=False
     ) as made:
-        words = [f"--set={each}" for each in (*settings, "router-prefix-databases=yes", "router-database=1")]
+        words = [f"--set={each}" for each in (*settings, "cluster-databases=1")]
         where = (f"--port={port}", f"--dir={tmp_path}", "--join", f"127.0.0.1:{made.port}")
         with process("router", *where, *words, bus_key_of(made.directory), log=tmp_path / "log"):
-            until(port, "SET job 1", ["OK"])
-            script = "EVAL redis.call('select',0)return(redis.call('get',KEYS[1])) 1 job"
-            assert ask(port, f"{script}|COPY job other DB 0|GET other") == ["1", 1, "1"]
-            assert all(each.startswith("ERR") for each in ask(port, f"SELECT 1|{script}|COPY job x DB 0")[1:])
+            until(port, "SELECT 1|SET job 1|COPY job other", ["OK", "OK", 1])
             for each in (made.router_port, made.proxy_port):
                 assert ask(each, "SET a 1|FLUSHDB|GET a") == ["OK", "OK", None]
             ask(made.router_port, "SET {db42}:x 1")
@@ -201,7 +198,7 @@ def test_without_the_setting_each_router_keeps_its_own_layout(tmp_path):
             ask(made.port, "FLUSHALL")
             restored = run(made, "restore", "--from", saved)
             assert "database 1 is whole" in restored.stdout + restored.stderr
-            assert (last(port, "GET job"), last(made.port, "GET {db0}:x")) == ("1", "1")
+            assert (last(port, "SELECT 1|GET job"), last(made.port, "GET {db0}:x")) == ("1", "1")
 
 
 @pytest.mark.parametrize("number", [0, 1])

@@ -168,8 +168,7 @@ def test_a_taken_port_is_one_clear_line(tmp_path: Path, capsys: pytest.CaptureFi
         (["--join", "nonsense"], "--join nonsense: write it as host:port"),
         (["--join", "h:70000"], "--join h:70000"),
         (["--set", "no-such=1"], "no-such"),
-        (["--set", "router-database=1"], "needs router-mode proxy"),
-        (["--set", "router-database=16", "--set", "router-mode=proxy"], "set databases to 17"),
+        (["--set", "router-database=1"], "router-database is gone"),
     ],
 )
 def test_refused(words: list[str], text: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

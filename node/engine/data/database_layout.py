@@ -74,7 +74,7 @@ class DatabaseLayout:
         count: the number of databases. Those that are not in `spread` are whole.
         isolated: the cluster has set `spread-databases`, or the port is `router-proxy-port`. Key patterns of
             users then also apply to the names that clients use in a whole database.
-        zero_is_own: `router-database` has put the client into a database that it takes for 0.
+        zero_is_own: a router of 0.13 has put the client into a database that it takes for 0.
         reserved: a database that is changing its kind, and so may have keys in both places.
     """
 

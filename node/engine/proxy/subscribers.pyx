@@ -33,7 +33,7 @@ cdef class Subscribers:
         self._find_shared = find_shared
         self._gets_events = gets_events
 
-    def take(self, Client client not None, str name not None, list words not None, int unnamed_database):
+    def take(self, Client client not None, str name not None, list words not None):
         """Takes a command. The client stays blocked until its reply."""
         cdef list former = self.used.get(client) or []
         cdef list names = words[1:]
@@ -48,7 +48,7 @@ cdef class Subscribers:
         kind = SUBSCRIBING.get(name)
         self._changes.begin(client, hears_writes=kind is not None and self._hears_writes(kind, names))
         if kind is not None:
-            shared.subscribe(client, kind, names, unnamed_database, former)
+            shared.subscribe(client, kind, names, former)
             return
 
         for each in former:

@@ -27,8 +27,7 @@ cdef class Subscription:
     """One client's channel or pattern."""
 
     cdef readonly int kind
-    cdef readonly bytes name  # at the nodes. It differs from `own_name` for the events of an unnamed database
-    cdef bytes own_name
+    cdef readonly bytes name
     cdef object receiver
 
     @property
@@ -52,12 +51,12 @@ cdef class Change:
     cdef list held  # the messages that must not overtake its reply; None: there are none
     cdef Py_ssize_t held_bytes
 
-    def hold(self, rename, backend, bytes message):
+    def hold(self, backend, bytes message):
         if self.held is None or self.held_bytes > HELD_BYTES_MAX:  # the subscription then begins later, but has no gap
             self.held = []
             self.held_bytes = 0
         if backend in self.confirmed:
-            self.held.append(message if rename is None else rename(message))
+            self.held.append(message)
             self.held_bytes += len(message)
 
 
@@ -82,23 +81,19 @@ cdef bint _wants(UplinkRequests uplink, set topics) except -1:
     return False
 
 
-def _push_renamed(rename, client, _backend, message):
-    push_message(client, rename(message))
-
-
 cdef class SubscriptionChanges:
     """The subscriptions of the clients of one Identity, and the commands that are changing them.
 
     The router's own engine keeps each client's names too. It writes the confirmations, and applies Redis's limits and counters.
 
-    A subclass has `commands_for`, `on_error`, `on_withdrawn`, `name_at_nodes` and `as_of_zero`.
+    A subclass has `commands_for`, `on_error` and `on_withdrawn`.
     """
 
     cdef readonly Engine engine
     cdef readonly object routes
     cdef readonly tuple receivers  # by kind: see ListeningBackend
     cdef readonly tuple counts  # by kind: name -> the number of clients that the nodes are told
-    cdef readonly dict confirmed  # client -> (kind, own name) -> Subscription
+    cdef readonly dict confirmed  # client -> (kind, name) -> Subscription
     cdef readonly dict changes  # client -> Change
     cdef readonly dict uplinks  # by address
     cdef public int64_t used_ms  # when it last had a client
@@ -128,24 +123,22 @@ cdef class SubscriptionChanges:
 
     # --------------------------------------------------------------------------------------------- clients
 
-    def subscribe(self, Client client not None, int kind, list names not None, int unnamed_database, list former not None):
+    def subscribe(self, Client client not None, int kind, list names not None, list former not None):
         """Answers the blocked client when the subscriptions are in force at the nodes.
 
         Args:
-            unnamed_database: the database that the client takes for 0, because it has never selected one.
             former: those that have its subscriptions from before a login as another user.
         """
         cdef Change change = _new_change(client, True, kind, names, [])
         cdef Subscription added
-        for own_name in names if len(names) == 1 else dict.fromkeys(names):
-            if self._has(client, kind, own_name) or _any_has(former, client, kind, own_name):
+        for name in names if len(names) == 1 else dict.fromkeys(names):
+            if self._has(client, kind, name) or _any_has(former, client, kind, name):
                 continue
 
             added = Subscription.__new__(Subscription)
             added.kind = kind
-            added.own_name = own_name
-            added.name = self.name_at_nodes(kind, own_name, unnamed_database) if unnamed_database else own_name
-            added.receiver = partial(Change.hold, change, None if added.name == own_name else self.as_of_zero)
+            added.name = name
+            added.receiver = partial(Change.hold, change)
             (<dict> (<dict> self.receivers[kind]).setdefault(added.name, {}))[added.receiver] = None
             change.subscriptions.append(added)
         self._begin(change)
@@ -174,9 +167,9 @@ cdef class SubscriptionChanges:
         if ended:
             self._withdraw(ended)
 
-    cdef bint _has(self, Client client, int kind, bytes own_name) except -1:
+    cdef bint _has(self, Client client, int kind, bytes name) except -1:
         cdef dict known = self.confirmed.get(client)
-        return known is not None and (kind, own_name) in known
+        return known is not None and (kind, name) in known
 
     cdef list _take(self, Client client, int kind, list names):
         cdef dict known = self.confirmed.get(client)
@@ -265,9 +258,9 @@ cdef class SubscriptionChanges:
         for each in change.subscriptions:
             receivers = (<dict> self.receivers[each.kind])[each.name]
             del receivers[each.receiver]
-            each.receiver = client if each.name == each.own_name else partial(_push_renamed, self.as_of_zero, client)
+            each.receiver = client
             receivers[each.receiver] = None
-            known[each.kind, each.own_name] = each
+            known[each.kind, each.name] = each
 
         for message in change.held or ():
             push_message(client, message)
@@ -315,9 +308,9 @@ cdef class SubscriptionChanges:
         return topics
 
 
-cdef bint _any_has(list former, Client client, int kind, bytes own_name) except -1:
+cdef bint _any_has(list former, Client client, int kind, bytes name) except -1:
     cdef SubscriptionChanges each
     for each in former:
-        if each._has(client, kind, own_name):
+        if each._has(client, kind, name):
             return True
     return False

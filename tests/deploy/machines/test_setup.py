@@ -78,7 +78,6 @@ def test_only_a_new_cluster_gives_its_members_a_login_of_their_own(tmp_path):
         ("--set bind=0.0.0.0", "list of machines"),
         ("--set write-durability=fsync", "needs appendonly yes"),
         ("--set appendfilename=\udcff", "cannot hold the value"),
-        ("--set router-database=1 --set router-proxy-port=0", "needs router-mode proxy"),
         ("--set router-proxy-port=7000", "has that port"),
         ("--set spread-databases=1", "grapevine config set"),
         ("--dir new --port 60000", "no room for its bus"),

@@ -25,8 +25,7 @@ def definitions(*lines):
         (f"{GROUP} router-proxy-port=1", "0123", "123"),
         (CLUSTER, "0", "123"),
         (f"{CLUSTER} cluster-databases=2", "01", "23"),
-        (f"{CLUSTER} cluster-databases=2 router-prefix-databases=yes", "01", "123"),
-        (f"{CLUSTER} spread-databases=1 router-prefix-databases=yes", "1", "023"),
+        (f"{CLUSTER} spread-databases=1", "1", "023"),
     ],
 )
 def test_which_databases_are_stored_under_a_prefix(settings, own, whole):

@@ -19,12 +19,8 @@ LAYOUT = DatabaseLayout(16, frozenset(range(4)))
 SELECTED = Identity(b"app", b"pw", database=3, layout=LAYOUT)
 
 
-def test_a_database_that_the_client_has_not_selected_needs_select():
-    engine = Ours(APP).engine
-    assert database_refusal(engine, SELECTED) is None
-    assert b"'select'" in database_refusal(
-        engine, replace(SELECTED, layout=replace(LAYOUT, zero_is_own=True))
-    )
+def test_a_user_without_select_keeps_its_database():
+    assert database_refusal(Ours(APP).engine, SELECTED) is None
 
 
 def test_a_router_without_a_login_refuses_at_once():
