@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from client.phrases import Phrase
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.tag_metadata import invalidated, learn_invalidated, replace_invalidated, replacing_word
 from node.engine.requests.reply import CommandError
@@ -398,7 +397,7 @@ def receive_with_slots(engine: Engine, name: bytes, texts: Sequence[bytes], *, n
     for kind in KINDS:
         if kind.name == name and isinstance(kind.slot_move, SlotMove):
             return kind.slot_move.receive(engine, texts, new)
-    raise CommandError(f"{Phrase.UNKNOWN_STATE} what {name[:40]!r} of a shard is")
+    raise CommandError(f"ERR this node does not know what {name[:40]!r} of a shard is")
 
 
 def follow(engine: Engine, source: SourceCopy) -> Commands:

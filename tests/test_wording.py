@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from client.phrases import Phrase
+from client.phrases import Cause, Phrase
 from node.engine.requests.reply import LEASE_ENDED_MARK
 from tests.support.import_graph import ROOT
 
@@ -67,15 +67,23 @@ def test_each_form_of_such_a_decision_is_found(line: str) -> None:
 def test_the_phrases_stay_as_released_members_have_them() -> None:
     assert LEASE_ENDED_MARK == b"CLUSTERDOWN The primary's lease has ended"
     assert list(Phrase) == [
-        "another backup is under way here",
-        "a database is changing its kind",
         "has keys",
-        "ERR this node does not know",
-        "ERR GRAPEVINE CONFIG takes",
-        "the cluster has made the change",
-        "ERR CONFIG SET changed the primaries, but",
         "READONLY This cluster",
         "ERR this key name is reserved",
         "is unknown",
-        "ERR this router does not share that port",
     ]
+    assert {each.code: each.words for each in Cause} == {
+        "another-backup": "another backup is under way here",
+        "kind-changing": "a database is changing its kind",
+        "made-anyway": "the cluster has made the change",
+        "no-sibling": "ERR this router does not share that port",
+    }
+
+
+@pytest.mark.parametrize("cause", Cause)
+def test_the_code_decides_and_the_words_only_without_one(cause: Cause) -> None:
+    assert cause.words in cause.told(", for example")  # 0.13 reads it so
+    assert cause.is_in(f"ERR in a later release's words [cause={cause.code}]\r\n")
+    assert cause.is_in(f"{cause.words}, as 0.13 sends it")
+    assert not cause.is_in(f"{cause.words} [cause=another-one]")
+    assert not cause.is_in("ERR something else")

@@ -19,13 +19,13 @@ from client.errors import Failed, NotYet, reason_of
 from client.inspection.databases import enter_database, layout_of, selection_of
 from client.inspection.discovery import explain_no_answer
 from client.inspection.node_view import observe
-from client.phrases import Phrase
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, SlotMap, SlotRange, moved_target
 from deploy.backups.backup import Members, find_slot_ranges
 from gossip.slots import SLOT_COUNT, slot_of
 from node.engine.commands.key_picker import PickedKey
 from node.engine.data.database_layout import DatabaseLayout
+from node.engine.structures.whole_databases import database_of
 
 PATIENCE_S: Final = 60.0  # for one batch
 RETRY_S: Final = 0.2
@@ -144,7 +144,7 @@ class KeyClient:
             )
             if isinstance(reply, ErrorReply) and reply.code not in _PASSING:
                 raise Failed(f"{address} has no database {database} for the backup's keys: {reply.text}")
-            _check(address, reply)
+            await self._check(address, reply)
             if self.layout is not None and database >= self.layout.count:
                 raise Failed(f"{address} has no database {database} for the backup's keys: raise databases")
         return self._connections[address, database]
@@ -184,24 +184,42 @@ class KeyClient:
         failures: list[ErrorReply] = []
         for each, place in zip(group, places, strict=True):
             reply = replies[place]
-            if not isinstance(reply, ErrorReply) or _concerns_one_key(reply):
+            if not isinstance(reply, ErrorReply) or _concerns_one_key(reply, each.key):
                 each.reply = reply
             elif reply.code == "ASK":
                 each.importer = moved_target(reply.text, node.address)[1]
             else:
                 failures.append(reply)
         for reply in failures:
-            _check(node.address, reply)
+            await self._check(node.address, reply)
 
     async def _wait_for_replicas(self, node: Connection) -> None:
         """Otherwise a failover could lose keys that we have reported as restored."""
         if not (count := self._replica_counts.get(node.address)):
             return
         reply = await node.request("WAIT", count, REPLICAS_WAIT_MS, timeout_ms=REPLY_MS)
-        _check(node.address, reply)
+        await self._check(node.address, reply)
         if isinstance(reply, int) and reply < count:
             await node.request("PING")  # a proxy has closed the connection if a failover may have lost keys
             self._replica_counts[node.address] = reply  # one that is away does not delay every batch
+
+    async def _check(self, address: Address, reply: Reply) -> None:
+        """Raises NotYet for an error that may pass, and Failed for any other."""
+        if not isinstance(reply, ErrorReply):
+            return
+
+        if reply.code == "READONLY":  # a proxy waits for a failover by itself
+            may_pass = not self._is_proxy and not await _writes_elsewhere(address)
+        elif reply.code == "ERR":  # a proxy has no other code for a node that has not answered
+            may_pass = self._is_proxy or reply.text.startswith("ERR WAIT cannot be used with replica")
+        else:
+            may_pass = reply.code in _PASSING
+        raise (NotYet if may_pass else Failed)(f"{address}: {reply.text}")
+
+
+async def _writes_elsewhere(address: Address) -> bool:
+    """Whether this node's cluster follows another one, or is fenced."""
+    return (await observe(address, TIMEOUT_MS)).info.get("grapevine_follow_mode", "none") != "none"
 
 
 async def _is_sharded(node: Connection) -> bool:
@@ -221,18 +239,8 @@ async def _refusal_of_size(node: Connection, key: PickedKey) -> ErrorReply | Non
     return None
 
 
-def _concerns_one_key(reply: ErrorReply) -> bool:
+def _concerns_one_key(reply: ErrorReply, key: PickedKey) -> bool:
     if reply.code == "NOPERM":
         return "to run the" not in reply.text
-    return reply.code in ("BUSYKEY", "OOM") or Phrase.RESERVED_NAME.is_in(reply.text)
-
-
-def _check(address: Address, reply: Reply) -> None:
-    """Raises NotYet for an error that will pass, and Failed for any other."""
-    if not isinstance(reply, ErrorReply):
-        return
-    is_following = Phrase.WRITES_ELSEWHERE.is_in(reply.text)
-    is_demoted = reply.text.startswith("ERR WAIT cannot be used with replica")
-    is_unanswered = Phrase.OUTCOME_UNKNOWN.is_in(reply.text)
-    will_pass = is_demoted or is_unanswered or (reply.code in _PASSING and not is_following)
-    raise (NotYet if will_pass else Failed)(f"{address}: {reply.text}")
+    is_reserved = reply.code == "ERR" and database_of(key.name) >= 0  # for the keys of a whole database
+    return is_reserved or reply.code in ("BUSYKEY", "OOM")

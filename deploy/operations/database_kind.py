@@ -22,7 +22,7 @@ from client.inspection.cluster_view import ClusterView
 from client.inspection.databases import layout_of
 from client.inspection.discovery import first_answering, members_at
 from client.inspection.node_view import NodeView
-from client.phrases import Phrase
+from client.phrases import Cause
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from deploy.operations.kind_plan import KindPlan, ShardFacts
@@ -301,7 +301,7 @@ async def _ask(node: Connection, change: KindChange, *words: bytes | str) -> Rep
             return reply
         if reply.code != "TRYAGAIN" or trio.current_time() > deadline:
             is_passing = reply.code in TRY_AGAIN or reply.code == "UNBLOCKED"
-            passing = Occupied if Phrase.KIND_CHANGING.is_in(reply.text) else NotYet
+            passing = Occupied if Cause.KIND_CHANGING.is_in(reply.text) else NotYet
             raise (passing if is_passing else Failed)(f"{node.address}: {reply.text.partition(' ')[2]}")
         await trio.sleep(POLL_S)
 

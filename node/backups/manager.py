@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.phrases import Phrase
+from client.phrases import Cause
 from gossip.slots import SLOT_COUNT
 from node.backups.backup_commands import BackupCommands
 from node.backups.cluster_state import ClusterState
@@ -488,7 +488,7 @@ class Backups:
         """
         place, cluster = self._current_place(), self._cluster()
         if self._engine.database_layout.reserved is not None:  # its keys may exist twice
-            raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
+            raise CommandError(f"TRYAGAIN {Cause.KIND_CHANGING.told()}")
         if cluster is not None and (not cluster.shard_role.has_lease or cluster.shard_role.handing_over):
             raise CommandError("TRYAGAIN this node does not lead its shard just now")
         return place
@@ -529,7 +529,7 @@ class Backups:
         other = self._session
         aborted = self._outgoing is not None and self._outgoing.stage is DumpStage.FAILED
         if other is not None and other is not session and not other.closing and not aborted:
-            raise CommandError(f"TRYAGAIN {Phrase.ANOTHER_BACKUP}, for {other.address}")
+            raise CommandError("TRYAGAIN " + Cause.ANOTHER_BACKUP.told(f", for {other.address}"))
 
     def _of(self, session: Session) -> ShardDump:
         outgoing = self._outgoing

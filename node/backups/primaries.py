@@ -15,7 +15,7 @@ import trio
 
 from client.connection import TIMEOUT_MS, Connection, ConnectionLost, NotConnected
 from client.errors import Failed, NotYet, Occupied
-from client.phrases import Phrase
+from client.phrases import Cause
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from gossip.slots import SLOT_COUNT
@@ -66,7 +66,7 @@ class Primary:
         if not isinstance(reply, ErrorReply):
             return reply
         if reply.code in TRY_AGAIN:
-            kind = Occupied if Phrase.ANOTHER_BACKUP.is_in(reply.text) else NotYet
+            kind = Occupied if Cause.ANOTHER_BACKUP.is_in(reply.text) else NotYet
             raise kind(f"{self.address}: {reply.text.partition(' ')[2]}")
         if reply.text.startswith("ERR unknown command"):
             raise Failed(

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from client.phrases import Phrase
+from client.phrases import Cause
 from gossip.register import ChangeRefused
 from gossip.topology import Topology
 from node.cluster.member_node import ClusterNode
@@ -28,4 +28,4 @@ class NamespaceVoters:
     async def change(self, edit: Callable[[str], str]) -> None:
         outcome = await self.settings.change_namespaces(edit)
         if outcome.refusal is not None:
-            raise ChangeRefused(f"{Phrase.MADE_ANYWAY}, but {outcome.refusal.reason}")
+            raise ChangeRefused(Cause.MADE_ANYWAY.told(f", but {outcome.refusal.reason}"))

@@ -20,7 +20,7 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
-from client.phrases import Phrase
+from client.phrases import Cause, Phrase
 from gossip.settings_register import CHANGING_ROW, Settings
 from node.cluster.time_limits import CHECK_MS
 from node.config.config import SetError
@@ -66,7 +66,7 @@ def objection(session: Session, config: Config, text: str) -> str:
     keyspace = session.engine.keyspace
     new = layout_of(config, text)
     if session.engine.database_layout.reserved is not None:
-        return f"{Phrase.KIND_CHANGING}: try again when that has finished"
+        return Cause.KIND_CHANGING.told(": try again when that has finished")
     if reason := memcached_conflict(config, new):
         return reason
     if any(map(keyspace.size, range(keyspace.shown_count, keyspace.database_count))):
@@ -100,7 +100,8 @@ async def check_members(service: Service, revision: int, text: str | None) -> No
 
     async def ask(member: MemberView) -> None:
         async with places:
-            reason = await _objection_of(member, revision, text, may_lag=member.id not in primaries)
+            is_replica = member.kind == "node" and member.id not in primaries
+            reason = await _objection_of(member, revision, text, may_lag=is_replica)
             if reason and not await _is_switched_off(service, member):
                 reasons.append((member.id not in primaries, reason))
                 if member.id in primaries:
@@ -143,7 +144,7 @@ async def _objection_of(member: MemberView, revision: int, text: str | None, *, 
                             pass
                         case [int(), bytes(said)]:
                             reason = said.decode(errors="replace").replace("this member", where)
-                            if not (may_lag and Phrase.HAS_KEYS.is_in(said)):
+                            if not (may_lag and said):
                                 break
                         case other:
                             raise NoAnswer(f"it answers {other!r:.100}")

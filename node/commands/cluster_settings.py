@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER
-from client.phrases import Phrase
+from client.phrases import Cause
 from client.resp import as_bytes
 from node.acl.rules import RuleError
 from node.cluster.gossip_keys import SEALING_STEPS, take_sealing_step
@@ -103,7 +103,7 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         return _known_users(session, rest)
     if word == b"objection" and len(rest) <= 1:
         return _objection(session, shown(rest[0]) if rest else None)
-    raise CommandError(f"{Phrase.CONFIG_USAGE} {USAGE}")
+    raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
 
 
 def _write(session: Session, words: list[bytes]) -> Reply:
@@ -252,10 +252,8 @@ def _start(session: Session, decide: Callable[[], Awaitable[Outcome]]) -> Reply:
         except SetError as error:
             raise set_error(error) from None
         if outcome.refusal is not None:
-            raise CommandError(
-                f"ERR {Phrase.MADE_ANYWAY}, but {outcome.refusal.reason}. Correct that member, or"
-                f" change {outcome.refusal.parameter} back"
-            )
+            remedy = f"Correct that member, or change {outcome.refusal.parameter} back"
+            raise CommandError("ERR " + Cause.MADE_ANYWAY.told(f", but {outcome.refusal.reason}. {remedy}"))
         return {address.encode(): why.encode() for address, why in sorted(outcome.unconfirmed.items())}
 
     member = process_of(session).cluster

@@ -9,7 +9,7 @@ import secrets
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from client.phrases import Phrase
+from client.phrases import Cause
 from gossip.slots import SLOT_COUNT
 from node.cluster.replies import is_hidden, leads
 from node.command_table import command
@@ -226,7 +226,7 @@ def flush_slot(session: Session, args: list[bytes]) -> Reply:
     if len(args) == 4 and args[3].lower() not in (b"async", b"sync"):
         raise CommandError(SYNTAX_ERROR)
     if role is not None and session.engine.changing_databases:
-        raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
+        raise CommandError(f"TRYAGAIN {Cause.KIND_CHANGING.told()}")
     if role is not None and slot in role.migrations.leaving():
         raise CommandError(f"TRYAGAIN Slot {slot} is being given to another shard: the voters are asked")
     engine = session.engine

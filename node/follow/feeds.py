@@ -10,7 +10,7 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from client.phrases import Phrase
+from client.phrases import Cause
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.call import SessionKind
@@ -58,7 +58,7 @@ class Feeds:
         if not self._manager.serving:
             raise CommandError("TRYAGAIN this node does not lead its shard just now")
         if session.engine.database_layout.reserved is not None:
-            raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
+            raise CommandError(f"TRYAGAIN {Cause.KIND_CHANGING.told()}")
         if session.receives_stream or len(self._feeds) >= FEEDS_MAX:
             raise CommandError(f"ERR a connection carries one feed, and a node at most {FEEDS_MAX}")
         if name in self._feeds:

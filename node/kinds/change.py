@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
-from client.phrases import Phrase
+from client.phrases import Cause
 from gossip.register import ChangeRefused
 from gossip.settings_register import KIND_ROW, Settings
 from node.engine.data.database_layout import Place
@@ -97,7 +97,7 @@ class KindChange:
         """The row after a step of this attempt. Raises ChangeRefused if the present row forbids the step."""
         if step is Step.BEGIN:
             if present is not None:
-                raise ChangeRefused(Phrase.KIND_CHANGING.value)
+                raise ChangeRefused(Cause.KIND_CHANGING.told())
             return replace(self, stage=Stage.HOLDING)
         if present is None or present.name != self.name:
             raise ChangeRefused("the change has ended")

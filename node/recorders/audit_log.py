@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from client.phrases import Phrase
+from client.phrases import Cause
 from node.engine.requests.audited import CompiledHandler, running_client
 from node.engine.requests.authorization import selected_database
 from node.engine.requests.reply import OUTCOME_NOTE, ROUTER_NAME, CommandError, Failure, Reply
@@ -83,7 +83,7 @@ def result_of(error: bytes | None) -> str:
     """The result of a command with this error text, or without an error. Empty for a redirection."""
     if error is None:
         return "ok"
-    if error.startswith(f"ERR {Phrase.MADE_ANYWAY}".encode()):
+    if Cause.MADE_ANYWAY.is_in(error.decode(errors="replace")):
         return UNCONFIRMED
     return "" if error.startswith(b"MOVED") else REFUSED if error.startswith(_REFUSALS) else UNCONFIRMED
 

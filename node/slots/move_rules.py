@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from typing import Final
 
-from client.phrases import Phrase
+from client.phrases import Cause
 from gossip.topology import ShardView
 from node.engine.requests.reply import CommandError
 from node.slot_databases import spread_count
@@ -68,7 +68,7 @@ def check_import(
     if not _is_settled_primary(node):
         raise CommandError(NOT_NOW)
     if node.engine.database_layout.reserved is not None:
-        raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
+        raise CommandError(f"TRYAGAIN {Cause.KIND_CHANGING.told()}")
     if why := node.why_not_keeping:
         raise CommandError(f"TRYAGAIN this node cannot keep more slots: {why}")
     _check_replicas(node)

@@ -26,7 +26,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from client.phrases import Phrase
+from client.phrases import Cause
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, MemberView
 from node.engine.requests.reply import CommandError
@@ -88,7 +88,7 @@ class ManualMoves:
     def _check_mark(self, slot: int, *, importing: bool) -> None:
         self.check(slot)
         if importing and self._node.engine.database_layout.reserved is not None:
-            raise CommandError(f"TRYAGAIN {Phrase.KIND_CHANGING}")
+            raise CommandError(f"TRYAGAIN {Cause.KIND_CHANGING.told()}")
         if importing and self._migrations.imports.drops(slot):
             raise CommandError(
                 f"ERR not applied: this node still drops the keys it had of hash slot {slot}; try again"

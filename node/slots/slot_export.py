@@ -26,7 +26,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from client.phrases import Phrase
 from client.resp import encode_command
 from gossip.register import ChangeRefused, NoMajority
 from gossip.slots import SLOT_COUNT
@@ -39,7 +38,7 @@ from node.halting import recent_halt_ms
 from node.network.member_requests import LoginRefused, dial_within
 from node.replication.received_requests import run_received
 from node.replication.write_throttle import Lag
-from node.shard_state import EVAL_SCRIPTS, sent_with_slots
+from node.shard_state import sent_with_slots
 from node.slot_databases import spread_count
 from node.slots.move_rules import may_export
 from node.slots.saved_first import until_saved
@@ -247,8 +246,6 @@ class SlotExport:
                 while rest and sum(map(len, piece)) + len(rest[0]) <= PIECE_BYTES:
                     piece.append(rest.pop(0))
                 answer = await self._send_request(b"STATE", kind, *piece)
-                if kind == EVAL_SCRIPTS and Phrase.UNKNOWN_STATE.is_in(answer):
-                    break
                 if not answer.startswith(b"+"):
                     raise MigrationAborted(
                         f"the target cannot take over our {kind.decode().lower()}: {_text(answer)}"

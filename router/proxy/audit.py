@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from client.phrases import Phrase
 from node.context import process_of
 from node.engine.requests.reply import CommandError
 from node.recorders.audit_log import REFUSED, UNCONFIRMED, result_of
@@ -13,6 +12,10 @@ from router.proxy.node_connections import LoginRefused
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
+
+
+class DoneHalfway(CommandError):
+    """An error that is no refusal: the command has changed a part of the cluster."""
 
 
 async def audited(
@@ -31,7 +34,7 @@ async def audited(
         reply = await run()
         result = result_of(reply.lstrip(b"-") if reply.startswith((b"-", b"CLIENT_ERROR")) else None)
     except CommandError as error:
-        if not error.failure.text.startswith(Phrase.SET_HALFWAY.encode()):
+        if not isinstance(error, DoneHalfway):
             result = result_of(error.failure.text)
         raise
     except LoginRefused:

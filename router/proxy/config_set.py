@@ -15,7 +15,6 @@ import trio
 
 from client.call import Refused
 from client.login import Login, acting_as
-from client.phrases import Phrase
 from client.resp import as_bytes
 from client.settings import config_set, set_at_process
 from gossip.register import ChangeRefused, NoMajority
@@ -32,6 +31,7 @@ from node.engine.proxy.transactions import GUARDS
 from node.engine.requests.reply import CommandError
 from node.network.endpoints import member_address
 from router.conf_record import TLS_FILES
+from router.proxy.audit import DoneHalfway
 from router.proxy.server_config import keep_for_restarts
 
 if TYPE_CHECKING:
@@ -46,6 +46,7 @@ log = logging.getLogger("grapevine.router")
 NOT_FOR_PROXIES: Final = ("rename-command", "rename-commands", "tls-auth-clients-user")
 # The cluster cannot store these, but on the primaries alone they would be of no use.
 _FOR_EVERY_PROCESS: Final = frozenset({"masteruser", "masterauth", "cluster-allow"})
+_HALFWAY: Final = "ERR CONFIG SET changed the primaries, but"
 
 
 async def set_in_cluster(
@@ -112,12 +113,11 @@ async def _follow(
             if refusal is not None:
                 raise refusal
     except SetError as error:
-        raise CommandError(
-            f"{Phrase.SET_HALFWAY} not all members (possibly related to argument '{error.parameter}')"
-            f" - {error.reason}"
+        raise DoneHalfway(
+            f"{_HALFWAY} not all members (possibly related to argument '{error.parameter}') - {error.reason}"
         ) from None
     except (ChangeRefused, NoMajority) as error:
-        raise CommandError(f"{Phrase.SET_HALFWAY} a failover may undo that: {error}") from None
+        raise DoneHalfway(f"{_HALFWAY} a failover may undo that: {error}") from None
 
 
 async def _set_for(router: ProcessContext, identity: Identity, pairs: list[tuple[str, str]]) -> None:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.connection import NoAnswer
-from client.phrases import Phrase
+from client.phrases import Cause
 from client.resp import ErrorReply
 from client.resp import Reply as Parsed
 from client.topology import Address
@@ -259,7 +259,7 @@ class SiblingLinks:
         if session.user.limited and session.user.name != session.engine.members_user:
             raise CommandError("NOPERM only an unrestricted user or masteruser can speak as a router")
         if integer(words[0]) != self.shared_port or not self.is_at_own_port(session):
-            raise CommandError(Phrase.NO_SIBLING.value)
+            raise CommandError(Cause.NO_SIBLING.told())
         has_verb = len(words) >= 2 and words[1] in self.answers
         if not has_verb or not session.may_block:
             raise CommandError(SYNTAX_ERROR)
@@ -278,7 +278,7 @@ def raise_if_silent(outcomes: Iterable[Parsed | Silent]) -> None:
 
 def _is_of_stranger(reply: ErrorReply) -> bool:
     """Whether the other process shares other ports, or none."""
-    return Phrase.NO_SIBLING.is_in(reply.text) or reply.text.startswith("ERR unknown subcommand")
+    return Cause.NO_SIBLING.is_in(reply.text) or reply.text.startswith("ERR unknown subcommand")
 
 
 async def _refuses_connections(address: Address) -> bool:

@@ -122,6 +122,21 @@ def test_missing_keys_come_through_a_proxy_although_the_primary_dies(tmp_path):
         assert proxy.dbsize() == 50_000
 
 
+def test_missing_keys_do_not_wait_for_a_fenced_cluster(tmp_path):
+    with running_cluster(tmp_path / "cluster", shards=1, replicas=0) as cluster:
+        proxy = cluster.node(cluster.proxy_port)
+        proxy.set("a", 1)
+        run(cluster, "backup", "--to", tmp_path / "saved")
+        proxy.flushall()
+        cluster.node(cluster.port).execute_command("FOLLOW", "FENCE", "elsewhere:6379")
+
+        for port in (cluster.port, cluster.proxy_port):
+            words = ("--missing-only", "--from", str(tmp_path / "saved"), "--port", str(port))
+            done = grapevine("restore", *words)
+            assert "write to elsewhere:6379" in done.stderr
+            assert "gave up" not in done.stderr
+
+
 @pytest.mark.parametrize("number", [0, 1])
 def test_one_database_comes_back_and_the_others_lose_no_write(cluster, tmp_path, number):
     plain = cluster.proxy_port
