@@ -8,8 +8,8 @@ import pytest
 from deploy.drop_in.preset import PRESET
 from deploy.launch.resolve import resolve
 from deploy.spec.facts import Decided, FileFacts, FollowedFile, Occasion, Overrides
-from deploy.spec.precedence import Event, Source, lifetimes
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
+from tests.support.lifetimes import Model
 from tests.support.seeds import seeds
 from tests.support.specs import facts_of
 
@@ -53,45 +53,11 @@ class Cluster:
         return self.stored.get(key, self.plan.settings.values.get(key))
 
 
-class Model:
-    """The value of each source, which lasts until an event of the table."""
-
-    def __init__(self, *, hides_cluster):
-        self.ends = lifetimes(hides_cluster=hides_cluster)
-        self.preset = PRESET if hides_cluster else {}
-        self.configured = {}  # by key: the source and the value
-        self.commanded = {}
-        self.lines = {}
-
-    def happen(self, key, event):
-        if key in self.configured and event in self.ends[self.configured[key][0]]:
-            del self.configured[key]
-        if event in self.ends[Source.COMMAND]:
-            self.commanded.pop(key, None)
-
-    def run(self, occasion, lines, typed):
-        for key in KEYS:
-            if occasion is Occasion.START:
-                self.happen(key, Event.STOP)
-            if key in typed:
-                self.happen(key, Event.OPTION)
-                self.configured[key] = Source.OPTION, typed[key]
-            elif lines is not None and (key in lines or key in self.lines):
-                is_same = lines.get(key) == self.lines.get(key)
-                self.happen(key, Event.READ if is_same else Event.EDIT if key in lines else Event.DELETE)
-                if key in lines:
-                    self.configured.setdefault(key, (Source.LINE, lines[key]))
-        self.lines = self.lines if lines is None else dict(lines)
-
-    def value_of(self, key):
-        _, configured = self.configured.get(key, (None, self.preset.get(key)))
-        return self.commanded.get(key, configured)
-
-
 @pytest.mark.parametrize("seed", seeds(3))
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_value_lasts_as_the_table_says(kind, seed):
-    rng, cluster, model = Random(seed), Cluster(kind), Model(hides_cluster=kind == "drop-in")
+    rng, cluster = Random(seed), Cluster(kind)
+    model = Model(KEYS, PRESET if kind == "drop-in" else {}, hides_cluster=kind == "drop-in")
     numbers = iter(range(11, 500))
     lines, story = {}, []
 
