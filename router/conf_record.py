@@ -1,4 +1,4 @@
-"""DIR/redis-conf.json: what a drop-in has last read from its redis.conf, or from the file in its directory.
+"""What a drop-in has last read from its redis.conf, or from the file in its directory.
 
 The launcher writes it, to tell a deleted line from a setting of --set. Routers read it for CONFIG and INFO.
 """
@@ -11,7 +11,7 @@ from typing import Final
 
 from gossip.state import replace_file
 from node.config.json_record import file_in, read_json_record, write_json_record
-from node.config.siblings import CONF_RECORD
+from node.config.siblings import CONF_RECORD, OWN_CONF_RECORD
 
 FORMAT: Final = 1
 OF_THE_LAUNCHER: Final = ("pidfile", "logfile", "daemonize", "supervised")
@@ -46,12 +46,17 @@ class ConfRecord:
     edited: list[str] = field(default_factory=list)
 
 
-def read_conf_record(directory: Path, name: str = CONF_RECORD) -> ConfRecord | None:
-    """None if the cluster in `directory` follows no file. Raises Failed if the record cannot be read."""
+def read_drop_in_record(directory: Path) -> ConfRecord | None:
+    """None if the cluster in `directory` is no drop-in with a file. Raises as `read_conf_record`."""
+    return read_conf_record(directory, CONF_RECORD) or read_conf_record(directory, OWN_CONF_RECORD)
+
+
+def read_conf_record(directory: Path, name: str) -> ConfRecord | None:
+    """None if there is none. Raises Failed if the record cannot be read."""
     return read_json_record(file_in(directory, name), ConfRecord, FORMAT, "start again with --config")
 
 
-def write_conf_record(directory: Path, record: ConfRecord | None, name: str = CONF_RECORD) -> None:
+def write_conf_record(directory: Path, record: ConfRecord | None, name: str) -> None:
     """None removes it. Raises OSError; the old record then stays."""
     path = directory / name
     if record is None:

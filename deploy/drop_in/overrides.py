@@ -120,6 +120,11 @@ def write_overrides(directory: Path, overrides: Overrides) -> None:
     write_json_record(directory / OVERRIDES_FILE, overrides, FORMAT, replace_file)
 
 
+def forget_overrides(directory: Path) -> None:
+    """For a cluster that changes its kind. As a drop-in, it keeps what commands have changed until then."""
+    (directory / OVERRIDES_FILE).unlink(missing_ok=True)
+
+
 def mark_temporary(plan: ClusterPlan, keys: Iterable[str]) -> None:
     """Call it before CONFIG SET replaces these settings. Raises Failed or OSError."""
     overrides = read_overrides(plan.directory)

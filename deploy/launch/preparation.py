@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from deploy.drop_in.overrides import Reset, write_overrides
+from deploy.drop_in.overrides import Reset, forget_overrides, write_overrides
 from deploy.drop_in.tls_changes import take_back_tls, write_tls
 from deploy.local.access.default_user import WantedPassword
 from deploy.local.access.own_login import enter_own
@@ -27,6 +27,7 @@ from deploy.processes import identify
 from deploy.spec.facts import Facts, Overrides
 from deploy.spec.member_login import keeping_login
 from node.config.redis_conf import BY_ANY_NAME
+from node.config.siblings import EndedSettings, write_ended_settings
 lazy from deploy.local.access.certificates import certify_cluster  # slow, and only for TLS
 lazy from deploy.local.access.own_certificate import foreign_notes
 
@@ -194,10 +195,13 @@ class Preparation:
 
         try:
             write_record(self._directory, record)
-            if spec.ending is not None:
+            if spec.plan.hides_cluster != facts.hides_cluster:
+                forget_overrides(self._directory)
+            elif spec.ending is not None:
                 write_overrides(self._directory, Overrides(dict(spec.ending.kept)))
             elif known is None and spec.plan.hides_cluster:
                 write_overrides(self._directory, facts.overrides)
+                write_ended_settings(self._directory, EndedSettings())
             write_followed_file(spec.plan, spec.file)
         except OSError as error:
             if not facts.running:

@@ -27,7 +27,7 @@ from deploy.spec.spec import Spec, Tls
 from deploy.spec.users import find_user_edits, with_one_aclfile
 
 if TYPE_CHECKING:
-    from deploy.spec.facts import Backup
+    from deploy.spec.facts import Backup, FollowedFile
 
 
 def resolve(facts: Facts) -> Spec:
@@ -54,9 +54,8 @@ def _for_start(facts: Facts) -> Spec:
         notes.append(note)
 
     password = facts.password or (facts.new_passwords[0] if options.auth else "")
-    spec = Spec(
-        plan=plan, named=settled.named, file=settled.file, password=password, tls=tls, backup=facts.backup
-    )
+    file = _file_to_record(facts, plan, settled)
+    spec = Spec(plan=plan, named=settled.named, file=file, password=password, tls=tls, backup=facts.backup)
     if facts.occasion.is_cold and plan.has_members:
         spec = _with_users(facts, spec, settled)
     if spec.ending is not None and spec.file is not None:
@@ -74,7 +73,8 @@ def _for_running(facts: Facts) -> Spec:
     if options.routers is not None:
         plan = with_router_count(plan, options.routers, facts.ports)
 
-    spec = Spec(plan=plan, named=settled.named, file=settled.file, password=facts.password)
+    file = _file_to_record(facts, plan, settled)
+    spec = Spec(plan=plan, named=settled.named, file=file, password=facts.password)
     if facts.occasion is not Occasion.RESTART:
         return spec
 
@@ -83,6 +83,11 @@ def _for_running(facts: Facts) -> Spec:
     if Event.EDIT in ends_command:
         spec = replace(spec, displaced=settled.edited)
     return _checked(_with_users(facts, spec, settled), [*settled.notes, *ports_that_wait(facts)])
+
+
+def _file_to_record(facts: Facts, plan: ClusterPlan, settled: Settled) -> FollowedFile | None:
+    """A cluster that becomes a drop-in, or ceases to be one, keeps its settings, and follows no file yet."""
+    return settled.file if plan.hides_cluster == facts.hides_cluster else None
 
 
 def _checked(spec: Spec, notes: list[str]) -> Spec:

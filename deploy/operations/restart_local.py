@@ -28,7 +28,7 @@ from client.text import some
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters, overridden
 from deploy.drop_in.older_dump import keeps_older_dump
-from deploy.drop_in.overrides import OVERRIDES_FILE, mark_lasting
+from deploy.drop_in.overrides import forget_overrides, mark_lasting
 from deploy.launch.disk_space import check_disk
 from deploy.launch.read import read_given_file, read_restart
 from deploy.launch.resolve import resolve
@@ -294,7 +294,7 @@ class RollingRestart:
         plan, wanted, found = self._spec.plan, self._spec.file, self._facts.file.last
         if plan.hides_cluster != self._plan.hides_cluster:  # its next start finds out what file it has
             write_followed_file(plan, None)
-            (self.directory / OVERRIDES_FILE).unlink(missing_ok=True)
+            forget_overrides(self.directory)
         elif wanted is not None:
             now = read_followed_file(plan)
             mark_lasting(self.directory, self._spec.displaced)

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 LAUNCHER_LOCK: Final = "cluster.lock"
 CONF_RECORD: Final = "redis-conf.json"
+OWN_CONF_RECORD: Final = "drop-in-conf.json"  # 0.13 would take the other name for a redis.conf
 ENDED_FILE: Final = "ended-settings.json"
 ENDED_FORMAT: Final = 1
 
@@ -36,11 +37,13 @@ class EndedSettings:
 
 
 def write_ended_settings(directory: Path, ended: EndedSettings) -> None:
-    """Without names there is no file. Raises OSError."""
-    if ended.names:
+    """A file without names keeps the room for the next one, in case the disk fills. Raises OSError."""
+    try:
         write_json_record(directory / ENDED_FILE, ended, ENDED_FORMAT, replace_file)
-    else:
-        (directory / ENDED_FILE).unlink(missing_ok=True)
+    except OSError:
+        if ended.names:
+            raise
+        (directory / ENDED_FILE).unlink(missing_ok=True)  # no file says the same
 
 
 @lru_cache(maxsize=1)  # each INFO of a drop-in asks, and pathlib is slow
@@ -69,7 +72,7 @@ class Siblings:
 
     def follow_conf(self) -> bool:
         """Whether they are a drop-in with a file, whose next start ends what CONFIG SET has changed."""
-        return exists(self.directory / CONF_RECORD)
+        return exists(self.directory / CONF_RECORD) or exists(self.directory / OWN_CONF_RECORD)
 
     def ended_settings(self) -> EndedSettings:
         """Raises Failed if their file cannot be read."""

@@ -16,7 +16,7 @@ from node.engine.proxy.reply_values import with_values
 from node.engine.requests.reply import CommandError
 from node.lifecycle.launcher_link import LauncherLink
 from node.network.member_requests import member_login
-from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_conf_record
+from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_drop_in_record
 from router.proxy.hidden_cluster import hides_cluster
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ def followed_conf(config: Config) -> ConfRecord | None:
     """The redis.conf that this router's launcher follows, if any."""
     siblings = Siblings.of(config)
     with suppress(Failed):  # monitoring must go on; the next start reports a damaged record
-        return None if siblings is None else read_conf_record(siblings.directory)
+        return None if siblings is None else read_drop_in_record(siblings.directory)
     return None
 
 

@@ -1,5 +1,6 @@
 """What `grapevine config` and a rolling restart write and record of a drop-in's file."""
 
+import os
 from dataclasses import replace
 
 import pytest
@@ -44,3 +45,12 @@ def test_a_reset_removes_only_a_line_that_stands_for_a_setting(tmp_path, name, o
     plan = drop_in(tmp_path, tmp_path / name, settings("timeout=9"), own)
     assert write(plan, resets=["timeout"]) == in_place
     assert (tmp_path / name).read_text() == text
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+def test_a_record_that_root_makes_belongs_to_the_clusters_user(tmp_path):
+    (tmp_path / "cluster.json").touch()
+    os.chown(tmp_path / "cluster.json", 1234, 1234)
+
+    write_followed_file(ClusterPlan(1, 1, 7000, 6379, tmp_path), FollowedFile("/file"))
+    assert [each.stat().st_uid for each in tmp_path.glob("config-lines.*")] == [1234, 1234]

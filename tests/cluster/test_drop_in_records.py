@@ -1,0 +1,60 @@
+"""What a drop-in's directory records of its configuration, at the starts that are out of the ordinary."""
+
+
+import pytest
+
+from tests.cluster.asking import ask
+from tests.cluster.local import grapevine
+from tests.cluster.owned_drop_in import DropIn
+from tests.cluster.two_versions import OLD, needs_release
+from tests.node.persistence.bad_disks import fill, small_disk
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
+
+
+@pytest.fixture
+def server(tmp_path):
+    made = DropIn(tmp_path)
+    yield made
+    grapevine("down", "--force", "--dir", str(made.home))
+
+
+def one_node(server):
+    ports = ("--port", str(server.ports[0]), "--router-port", str(server.port))
+    return ("up", "--detach", "--fork", "--shards", "1", "--replicas", "0", *ports)
+
+
+@needs_release
+def test_the_last_release_takes_back_one_without_a_redis_conf(server):
+    server.run(*one_node(server), "--drop-in")
+    assert server.ask("CONFIG SET hz 30|CONFIG REWRITE") == "OK"
+    server.run("down")
+
+    OLD.run("up", "--detach", "--dir", server.home, "--set", "timeout=9")
+    assert ask(server.port, "CONFIG GET hz|CONFIG GET port") == [["hz", "30"], ["port", str(server.port)]]
+
+
+def test_a_cluster_that_up_converts_keeps_the_lines_of_its_file(server):
+    server.conf.write_text("timeout 9\nspread-databases none\n")
+    hiding = ("--set", "router-mode=proxy", "--set", "router-hide-cluster=yes")
+    server.run(*one_node(server), "--config", str(server.conf), *hiding)
+    server.run("config", "set", "hz=30")
+    server.run("down")
+
+    server.run("up", "--detach", "--fork")
+    assert ask(server.port, "CONFIG GET timeout|CONFIG GET hz") == [["timeout", "9"], ["hz", "30"]]
+
+
+def test_a_temporary_setting_ends_on_a_full_disk(tmp_path):
+    with small_disk(tmp_path / "disk", "20m") as disk:
+        server = DropIn(disk)
+        try:
+            server.up('save ""', options=("--replicas", "0"))
+            server.ask("CONFIG SET hz 30")
+            server.run("down")
+
+            fill(disk)
+            server.run("up", "--detach", "--fork")
+            assert server.ask("CONFIG GET hz") == "['hz', '10']"
+        finally:
+            grapevine("down", "--force", "--dir", str(server.home))
