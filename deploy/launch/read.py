@@ -97,6 +97,8 @@ def read_start(options: UpOptions, reporter: Reporter, backup_files: ExitStack) 
     takeover = Takeover(facts, known, origin)
     for text in takeover.describe():
         reporter.note(text)
+    if takeover.forms_anew:  # its settings go with the state files, and their revisions begin again
+        facts = replace(facts, decided=replace(facts.decided, settings={}, revision=0))
 
     locations = options.restore if takeover.imported is None else (takeover.imported,)
     if known is not None or not locations:

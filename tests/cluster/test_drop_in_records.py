@@ -1,8 +1,10 @@
 """What a drop-in's directory records of its configuration, at the starts that are out of the ordinary."""
 
+import shutil
 
 import pytest
 
+from gossip.state import STATE_FILE
 from tests.cluster.asking import ask
 from tests.cluster.local import grapevine
 from tests.cluster.owned_drop_in import DropIn
@@ -43,6 +45,21 @@ def test_a_cluster_that_up_converts_keeps_the_lines_of_its_file(server):
 
     server.run("up", "--detach", "--fork")
     assert ask(server.port, "CONFIG GET timeout|CONFIG GET hz") == [["timeout", "9"], ["hz", "30"]]
+
+
+def test_one_that_is_formed_anew_takes_the_settings_that_had_ended(server):
+    server.up(options=("--replicas", "0"))
+    server.ask("CONFIG SET hz 20|CONFIG SET hz 21|CONFIG SET hz 22|CONFIG SET hz 23|SET a 1")
+    server.run("down")
+    (server.home / f"node-{server.ports[0]}" / STATE_FILE).unlink()
+
+    assert "formed anew" in server.up(options=("--restore", str(_saved_dump(server))))
+    server.run("config", "set", "hz=30")
+    assert ask(server.ports[0], "CONFIG GET hz") == [["hz", "30"]]
+
+
+def _saved_dump(server):
+    return shutil.copy(server.home / f"node-{server.ports[0]}/dump.rdb", server.home.parent / "saved.rdb")
 
 
 def test_a_temporary_setting_ends_on_a_full_disk(tmp_path):
