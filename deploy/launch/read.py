@@ -33,7 +33,7 @@ from deploy.local.stopping import AT_SIGTERM, DATA_FILES, saves_at_stop
 from deploy.spec.facts import AclFile, Backup, Decided, Facts, FileFacts, FollowedFile, Occasion, Overrides
 from deploy.spec.hiding import Stored
 from deploy.spec.options import GivenFile, UpOptions
-from deploy.spec.plan import ClusterPlan, shared_config
+from deploy.spec.plan import ClusterPlan, partial_config
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
 from node.acl.rules import RuleError
 from node.acl.user_lines import read_aclfile
@@ -229,7 +229,8 @@ def _read_aclfiles(facts: Facts) -> dict[str, AclFile]:
     """Any source may win. A relative path counts only if no process has such a file of its own."""
     names = {each.partition("=")[2] for each in facts.all_settings.only({"aclfile"})}
     with suppress(ConfigError):  # the spec's configuration reports it
-        names.add(shared_config(facts.options.directory, facts.processes_conf, ()).text("aclfile"))
+        own = partial_config(facts.options.directory, facts.processes_conf, NO_SETTINGS, {"aclfile"})
+        names.add(own.text("aclfile"))
 
     known = facts.known
     homes = [] if known is None else list(map(known.process_directory, known.processes()))
@@ -267,8 +268,7 @@ def _with_cluster_files(facts: Facts, known: ClusterRecord | None) -> Facts:
 
 def _find_stored(plan: ClusterPlan, decided: Decided, *, was_stopped: bool) -> Stored:
     """`was_stopped`: the processes have ended in order."""
-    # Only these are loaded, because --set may be about to correct another.
-    config = plan.config_with(plan.settings.only(_OF_FILES))
+    config = partial_config(plan.directory, plan.processes_conf, plan.settings, _OF_FILES)
     nodes = list(map(plan.process_directory, plan.nodes()))
     manifest = Path(config.text("appenddirname"), f"{config.text('appendfilename')}.manifest")
     has_snapshot = any((each / config.text("dbfilename")).is_file() for each in nodes)

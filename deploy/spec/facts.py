@@ -8,7 +8,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
 from deploy.spec.hiding import RUNNING, Stored
-from deploy.spec.plan import shared_config
+from deploy.spec.plan import partial_config
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
 
 if TYPE_CHECKING:
@@ -222,8 +222,8 @@ class Facts:
         name = "encryption-key-file"
         read = self.file.now.lines if self.file.now is not None and self.file.is_read else NO_SETTINGS
         earlier = NO_SETTINGS if self.known is None else self.known.settings
-        settings = earlier.then(*read, *self.options.settings).only({name})
-        return shared_config(self.options.directory, self.processes_conf, settings).text(name)
+        settings = earlier.then(*read, *self.options.settings)
+        return partial_config(self.options.directory, self.processes_conf, settings, {name}).text(name)
 
     @property
     def has_running_router(self) -> bool:

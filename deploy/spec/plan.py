@@ -24,7 +24,7 @@ These roles apply only to the first start. A failover changes them, and the laun
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass, field, fields
 from functools import cached_property
 from ipaddress import AddressValueError, IPv4Address
@@ -371,6 +371,16 @@ def shared_config(
         raise lines
     file = directory / PROCESSES_CONF if lines else None
     return Config.load(file, settings, lines=lines, is_memcached=is_memcached, is_stored=True)
+
+
+def partial_config(
+    directory: Path, lines: ProcessesConf, settings: SharedSettings, names: Collection[str]
+) -> Config:
+    """As `shared_config`, with only these parameters: a later setting may have to correct another."""
+    if not isinstance(lines, ConfigError):
+        wanted = {*names, "include"}
+        lines = tuple(line if wanted.intersection(line.lower().split()[:1]) else "" for line in lines)
+    return shared_config(directory, lines, settings.only(names))
 
 
 def is_beside_bus(router_port: int, node_ports: Sequence[int]) -> bool:

@@ -75,3 +75,11 @@ def test_a_temporary_setting_ends_on_a_full_disk(tmp_path):
             assert server.ask("CONFIG GET hz") == "['hz', '10']"
         finally:
             grapevine("down", "--force", "--dir", str(server.home))
+
+
+def test_set_corrects_a_line_of_processes_conf(server):
+    server.run(*one_node(server), "--drop-in")
+    server.run("down")
+
+    (server.home / "processes.conf").write_text("probe-interval-ms 5000\n")
+    assert "would start" in server.run("up", "--dry-run", "--set", "lease-ms=10000")
