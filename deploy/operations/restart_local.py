@@ -160,9 +160,9 @@ class RollingRestart:
 
         # Those of --set count even if the launcher has them: an interrupted run has left them there.
         wanted = spec.plan.settings
-        self._changes = wanted.only(
-            {*wanted.differences(self._plan.settings), *facts.options.settings.values}
-        )
+        keys = {*wanted.differences(self._plan.settings), *facts.options.settings.values}
+        ended = {name: value for name, value in spec.plan.config.shown().items() if name in keys}
+        self._changes = SharedSettings.of(ended).replaced(wanted.only(keys))  # a deleted line counts too
 
     async def check_cluster(self, *, force: bool) -> None:
         """Raises Failed for what the running cluster or its machine would not bear."""

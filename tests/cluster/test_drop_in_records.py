@@ -83,3 +83,9 @@ def test_set_corrects_a_line_of_processes_conf(server):
 
     (server.home / "processes.conf").write_text("probe-interval-ms 5000\n")
     assert "would start" in server.run("up", "--dry-run", "--set", "lease-ms=10000")
+
+
+def test_a_restart_counts_a_deleted_line_as_a_change(server):
+    server.up("hz 20", options=("--replicas", "0"))
+    server.conf.write_text(server.conf.read_text().replace("hz 20", ""))
+    assert "and change hz" in server.run("restart", "--config", str(server.conf), "--dry-run", "--force")
