@@ -1,7 +1,8 @@
 """The orders by which members have their launcher keep a change. launcher_link.py has the messages.
 
 rewrite                  CONFIG REWRITE at a drop-in
-write CHANGE ...         grapevine config at a drop-in: `name=value`, a name to reset, or `user NAME`
+write CHANGE ...         grapevine config at a drop-in: `name=value`, or a name to reset
+write-users NAME ...     grapevine restore --with-users at a drop-in
 keep NAME=VALUE ...      CONFIG SET of a password or a file for TLS, which the cluster cannot store
 """
 
@@ -21,7 +22,7 @@ from deploy.local.user_edits import record_password
 from deploy.spec.facts import Facts, Occasion
 from deploy.spec.member_login import has_own_login
 from deploy.spec.options import UpOptions
-from deploy.spec.settings import USER, SharedSettings
+from deploy.spec.settings import SharedSettings
 
 if TYPE_CHECKING:
     from deploy.local.launched import Launched
@@ -33,7 +34,9 @@ class FileOrders(Companion):
             case ["rewrite"]:
                 cluster.set_settings(await rewrite_conf(cluster.plan))
             case ["write", *changes]:
-                return await _write(cluster, changes)
+                return _write(cluster, changes)
+            case ["write-users", *names]:
+                cluster.set_settings(await write_users(cluster.plan, names))
             case ["keep", *changes]:
                 _keep(cluster, SharedSettings(changes))
             case _:
@@ -41,12 +44,8 @@ class FileOrders(Companion):
         return []
 
 
-async def _write(cluster: Launched, changes: Sequence[str]) -> list[str]:
+def _write(cluster: Launched, changes: Sequence[str]) -> list[str]:
     """Returns the `name=value` that take the place of resets, as `write_settings` does."""
-    if users := [each.removeprefix(USER) for each in changes if each.startswith(USER)]:
-        cluster.set_settings(await write_users(cluster.plan, users))
-        return []
-
     plan = cluster.plan
     options = UpOptions(plan.directory, settings=SharedSettings(each for each in changes if "=" in each))
     spec = resolve(Facts(options=options, occasion=Occasion.CONFIGURE, known=plan, ports=THIS_MACHINE))

@@ -159,8 +159,10 @@ def _inner_audited(words: Sequence[bytes]) -> Sequence[bytes] | None:
             return spec.audited(words[1:])
         case b"config", b"set" | b"local":
             return [words[0], *parameter_values(words[1:])]
-        case b"config", b"reset" | b"write":
+        case b"config", b"reset":
             return words
+        case b"config", b"write":  # the SET that follows has the values
+            return [word.partition(b"=")[0] for word in words]
         case b"config", b"seal":
             return words[:4]
     return None

@@ -40,7 +40,7 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     SET name value ..., RESET name ...
         change all members or none. The reply maps each member that has not confirmed to `silent`.
         A stand-alone node changes its file too (node_settings.py).
-    WRITE name=value|name|"user name" ...
+    WRITE name=value|name ..., WRITE "user name" ...
         for `grapevine config` at a drop-in: has the launcher write these into the file. A bare name is a
         reset. The reply has the values that the cluster must set in place of such resets.
     GET
@@ -108,25 +108,28 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
 
 def _write(session: Session, words: list[bytes]) -> Reply:
     changes = [word.decode(errors="surrogateescape") for word in words]
-    for name, _, value in (each.partition("=") for each in changes):
-        if name.startswith("user "):
-            _admit(session, "acl|setuser", [])
-        elif name not in BY_ANY_NAME or why_not_shared(BY_ANY_NAME[name]):
-            raise CommandError(f"ERR {shown(as_bytes(name))} is no setting of a cluster")
-        else:
+    if all(each.startswith("user ") for each in changes):
+        _admit(session, "acl|setuser", [])
+        order = ["write-users", *(each.removeprefix("user ") for each in changes)]
+    else:
+        for name, _, value in (each.partition("=") for each in changes):
+            if name not in BY_ANY_NAME or why_not_shared(BY_ANY_NAME[name]):
+                raise CommandError(f"ERR {shown(as_bytes(name))} is no setting of a cluster")
             _admit(session, "config|set", [as_bytes(name), as_bytes(value)])
+        order = ["write", *changes]
 
     process = process_of(session)
     siblings = process.users.siblings
     if siblings is None or not siblings.follow_conf():
         return {}
+    _admit(session, "config|rewrite", [])
     if not session.may_block or process.cluster is None:
         raise CommandError("ERR GRAPEVINE CONFIG cannot write the file in a script, a transaction or a start")
 
     async def job() -> Reply:
         try:
             with closing(LauncherLink.connect(siblings.directory)) as link:
-                refusal, *in_place = await link.ask(member_login(process.config), "write", *changes) or [""]
+                refusal, *in_place = await link.ask(member_login(process.config), *order) or [""]
         except OSError:
             raise CommandError("ERR no launcher answers. Run grapevine up again") from None
         if refusal:

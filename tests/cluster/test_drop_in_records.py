@@ -77,6 +77,12 @@ def test_a_temporary_setting_ends_on_a_full_disk(tmp_path):
             grapevine("down", "--force", "--dir", str(server.home))
 
 
+def test_only_a_user_that_may_rewrite_the_file_writes_to_it(server):
+    server.up("user tuner on nopass ~* +@all -config|rewrite", options=("--replicas", "0"))
+    assert server.ask("AUTH tuner any|GRAPEVINE CONFIG WRITE hz=30").startswith("NOPERM")
+    assert "hz" not in server.conf.read_text()
+
+
 def test_set_corrects_a_line_of_processes_conf(server):
     server.run(*one_node(server), "--drop-in")
     server.run("down")
@@ -89,3 +95,13 @@ def test_a_restart_counts_a_deleted_line_as_a_change(server):
     server.up("hz 20", options=("--replicas", "0"))
     server.conf.write_text(server.conf.read_text().replace("hz 20", ""))
     assert "and change hz" in server.run("restart", "--config", str(server.conf), "--dry-run", "--force")
+
+
+def test_a_restore_writes_its_users(server, tmp_path):
+    server.run(*one_node(server), "--drop-in")
+    server.ask("ACL SETUSER shop on >secret ~* +get")
+    server.run("backup", "--to", str(tmp_path / "backup"))
+    server.ask("ACL DELUSER shop")
+
+    server.run("restore", "--without-keys", "--with-users", "--from", str(tmp_path / "backup"))
+    assert "user shop" in (server.home / "drop-in.conf").read_text()
