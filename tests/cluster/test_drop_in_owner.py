@@ -235,19 +235,15 @@ def test_a_changed_user_of_processes_conf_returns_to_its_line(server):
 
 
 @pytest.mark.long
-def test_a_restore_writes_its_settings_to_the_file_and_gives_the_lines_of_its_users(server, tmp_path):
+def test_a_restore_writes_its_settings_and_users_to_the_file(server, tmp_path):
     server.up(options=("--replicas", "0"))
     server.ask("CONFIG SET hz 30|ACL SETUSER shop on >secret ~* +get")
     server.run("backup", "--to", str(tmp_path / "backup"))
     server.restart()
 
     words = ("restore", "--without-keys", "--with-settings", "--from", str(tmp_path / "backup"))
-    refused = grapevine(*words, "--with-users", "--dir", str(server.home))
-    assert (refused.returncode, server.ask("CONFIG GET hz")) == (1, "['hz', '10']")
-
-    server.run(*words)
-    line = re.findall(r"^user shop .*", refused.stderr, re.MULTILINE)
-    server.restart(*server.conf.read_text().splitlines()[2:], *line)
+    server.run(*words, "--with-users")
+    server.restart(*server.conf.read_text().splitlines()[2:])
     assert (server.ask("CONFIG GET hz"), server.ask("AUTH shop secret")) == ("['hz', '30']", "OK")
 
 
