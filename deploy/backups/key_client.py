@@ -29,6 +29,7 @@ from node.engine.structures.whole_databases import database_of
 
 PATIENCE_S: Final = 60.0  # for one batch
 RETRY_S: Final = 0.2
+PROXY_ERRORS_MAX: Final = 3  # for one batch. Each failover causes one, because the proxy holds the repetition
 REPLY_MS: Final = 60_000  # a node decodes a large value for seconds
 REPLICAS_WAIT_MS: Final = 2_000
 BULK_LIMIT_BYTES_MIN: Final = 1 << 20  # the lowest proto-max-bulk-len
@@ -60,6 +61,7 @@ class KeyClient:
         self._members = Members(address)
         self._progress = progress
         self._is_proxy = False
+        self._proxy_errors = 0
         self._slots = SlotMap()
         self._replica_counts: dict[Address, int] = {}
         self._prefixes: dict[int, bytes] = {}
@@ -105,6 +107,7 @@ class KeyClient:
 
     async def _insist(self, attempt: Callable[[], Awaitable[object]]) -> None:
         give_up_s = trio.current_time() + PATIENCE_S
+        self._proxy_errors = 0
         while True:
             try:
                 if not self._replica_counts:
@@ -210,8 +213,11 @@ class KeyClient:
 
         if reply.code == "READONLY":  # a proxy waits for a failover by itself
             may_pass = not self._is_proxy and not await _writes_elsewhere(address)
-        elif reply.code == "ERR":  # a proxy has no other code for a node that has not answered
-            may_pass = self._is_proxy or reply.text.startswith("ERR WAIT cannot be used with replica")
+        elif reply.code == "ERR" and self._is_proxy:  # it has no other code for a node that has not answered
+            self._proxy_errors += 1
+            may_pass = self._proxy_errors <= PROXY_ERRORS_MAX
+        elif reply.code == "ERR":
+            may_pass = reply.text.startswith("ERR WAIT cannot be used with replica")
         else:
             may_pass = reply.code in _PASSING
         raise (NotYet if may_pass else Failed)(f"{address}: {reply.text}")
