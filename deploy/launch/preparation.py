@@ -182,19 +182,22 @@ class Preparation:
 
     def _write_records(self) -> ClusterRecord:
         facts, spec, known = self._facts, self._spec, self._known
+        started = () if known is None else known.started
         record = ClusterRecord(
             **spec.plan.shape(),
             formed=known is not None and known.formed,
             launcher=identify(os.getpid()),
-            started=()
-            if known is None
-            else tuple(each for each in known.started if each.name in facts.running),
+            started=tuple(each for each in started if each.name in facts.running),
         )
         if facts.running:
             self._note(_describe_adoption(facts))
 
         try:
             write_record(self._directory, record)
+        except OSError as error:
+            self._refuse_or_warn(error, is_needed=not facts.running)  # else the launcher tries again
+
+        try:
             if spec.plan.hides_cluster != facts.hides_cluster:
                 forget_overrides(self._directory)
             elif spec.ending is not None:
@@ -204,10 +207,15 @@ class Preparation:
                 write_ended_settings(self._directory, EndedSettings())
             write_followed_file(spec.plan, spec.file)
         except OSError as error:
-            if not facts.running:
-                raise cannot_write(self._directory, error) from None
-            self._note(str(cannot_write(self._directory, error)))  # the launcher tries again
+            # A cluster that has never had these records can wait for them, and a full disk must not stop it.
+            has_records = known is None or facts.file.last is not None
+            self._refuse_or_warn(error, is_needed=has_records and not facts.running)
         return record
+
+    def _refuse_or_warn(self, error: OSError, *, is_needed: bool) -> None:
+        if is_needed:
+            raise cannot_write(self._directory, error) from None
+        self._note(str(cannot_write(self._directory, error)))
 
 
 def _renamed_files(facts: Facts, before: ClusterPlan, plan: ClusterPlan) -> Iterator[tuple[Path, Path]]:

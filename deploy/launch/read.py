@@ -35,6 +35,7 @@ from deploy.spec.hiding import Stored
 from deploy.spec.options import GivenFile, UpOptions
 from deploy.spec.plan import ClusterPlan, partial_config
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
+from deploy.spec.users import with_one_aclfile
 from node.acl.rules import RuleError
 from node.acl.user_lines import read_aclfile
 from node.acl.users_record import read_users_record
@@ -171,7 +172,11 @@ def _with_configuration(facts: Facts) -> Facts:
         users_record=None if known is None else read_users_record(directory),
         password=read_password(directory),
     )
-    return replace(facts, aclfiles=_read_aclfiles(facts))
+    aclfiles = _read_aclfiles(facts)
+    if file.is_read and file.now is not None:  # the line must be as the cluster's settings will have it
+        lines = with_one_aclfile(file.now.lines, aclfiles)
+        file = replace(file, now=replace(file.now, lines=lines))
+    return replace(facts, file=file, aclfiles=aclfiles)
 
 
 def _read_for_start(facts: Facts, last: FollowedFile | None) -> FileFacts:

@@ -60,7 +60,7 @@ def _for_start(facts: Facts) -> Spec:
         spec = _with_users(facts, spec, settled)
     if spec.ending is not None and spec.file is not None:
         notes += describe_kept(spec.ending, spec.file.path)
-    return _checked(spec, notes)
+    return _checked(facts, spec, notes)
 
 
 def _for_running(facts: Facts) -> Spec:
@@ -78,11 +78,10 @@ def _for_running(facts: Facts) -> Spec:
     if facts.occasion is not Occasion.RESTART:
         return spec
 
-    plan.config.refuse_retired()  # its routers would not come back
     ends_command = lifetimes(hides_cluster=facts.hides_cluster)[Source.COMMAND]
     if Event.EDIT in ends_command:
         spec = replace(spec, displaced=settled.edited)
-    return _checked(_with_users(facts, spec, settled), [*settled.notes, *ports_that_wait(facts)])
+    return _checked(facts, _with_users(facts, spec, settled), [*settled.notes, *ports_that_wait(facts)])
 
 
 def _file_to_record(facts: Facts, plan: ClusterPlan, settled: Settled) -> FollowedFile | None:
@@ -90,8 +89,10 @@ def _file_to_record(facts: Facts, plan: ClusterPlan, settled: Settled) -> Follow
     return settled.file if plan.hides_cluster == facts.hides_cluster else None
 
 
-def _checked(spec: Spec, notes: list[str]) -> Spec:
-    _ = spec.plan.config  # refuses a wrong value
+def _checked(facts: Facts, spec: Spec, notes: list[str]) -> Spec:
+    config = spec.plan.config  # refuses a wrong value
+    if spec.plan.router_port and not facts.running:
+        config.refuse_retired()
     return replace(spec, notes=tuple(filter(None, notes)))
 
 

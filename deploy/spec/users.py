@@ -175,7 +175,7 @@ def with_one_aclfile(settings: SharedSettings, aclfiles: Mapping[str, AclFile]) 
     """The settings, with an absolute path if all processes find the aclfile in the current directory."""
     name = settings.get("aclfile")
     path = aclfiles[name].path if name in aclfiles else name
-    return settings if path == name else settings.then(f"aclfile={path}")
+    return settings if path == name else settings.replaced(SharedSettings.of({"aclfile": path}))
 
 
 def default_in(aclfiles: Mapping[str, AclFile], name: str) -> str | None:
