@@ -153,10 +153,9 @@ def test_a_new_member_is_told_of_the_key(server, tmp_path):
 
 @pytest.mark.parametrize("first", [(), ("--set=requirepass=a",), ("--set=user=default on >a ~* +@all",)])
 @pytest.mark.parametrize("edit", ["requirepass=c", "user=default on >c ~* +@all"])
-def test_without_a_file_a_failed_start_is_no_edit_back_to_an_earlier_login(server, first, edit):
-    server.run(
-        "up", "--drop-in", "--detach", f"--port={server.ports[0]}", f"--router-port={server.port}", *first
-    )
+def test_where_commands_last_a_failed_start_is_no_edit_back_to_an_earlier_login(server, first, edit):
+    ports = (f"--port={server.ports[0]}", f"--router-port={server.port}")
+    server.run("up", "--shards=1", "--router-mode=proxy", "--detach", *ports, *first)
     assert server.ask("AUTH a|ACL SETUSER default resetpass >b") == "OK"
     server.run("down")
     wrong = ("--set", edit, "--set", "unixsocket=/nothing/socket")
