@@ -36,7 +36,7 @@ class ConfRecord:
         settings: the `name=value` that the file has given to all processes. The last of a name is the newest.
         own: the ports, the `dir` and the parameters OF_THE_LAUNCHER of a redis.conf; else empty.
         rewritten: the cluster's settings that were written to it. They are due at the next start or restart.
-        edited: further keys that are due then. Only an earlier version leaves any.
+        edited: further keys that are due then. In DIR/drop-in.conf, those whose earlier line is still in use.
     """
 
     path: str

@@ -71,19 +71,27 @@ def write_settings(plan: ClusterPlan, spec: Spec, resets: Collection[str]) -> li
     start, the cluster must set that value in its place.
     """
     with _rewriting(plan) as file:
-        config = spec.plan.config
+        ending = {name: default_of(name, PRESET) for name in sorted(_from_own_lines(plan, file) & {*resets})}
+        config = plan.config_with(spec.plan.settings.without(ending).then(*SharedSettings.of(ending)))
+
         due = [name for name in spec.named.values if belongs_in_file(name, file.lines.values)]
-        due += (name for name in resets if name in file.rewritten)
+        due += (name for name in resets if name in file.rewritten or name in ending)
         if due:
             _write(plan, file, config, {name: config.show(name) or "" for name in due}, {})
 
-        # A line of a redis.conf is the owner's. But one of DIR/drop-in.conf only stands for a setting.
-        in_force = file.lines.values.keys() - file.lines.differences(plan.settings)
-        ending = set() if file.own else in_force.intersection(resets).difference(due)
         if ending:
             text = ConfigFile.read(Path(file.path))
             text.write([line for line in text.lines if line.partition(" ")[0] not in ending])
-        return [f"{name}={default_of(name, PRESET)}" for name in sorted(ending)]
+        return list(SharedSettings.of(ending))
+
+
+def _from_own_lines(plan: ClusterPlan, file: FollowedFile) -> set[str]:
+    """The keys that the processes have got from a line of DIR/drop-in.conf, even if that has changed since.
+
+    A line of a redis.conf is the owner's. But these only stand for settings, so no reset returns to them.
+    """
+    in_force = file.lines.values.keys() - file.lines.differences(plan.settings) - file.rewritten.keys()
+    return set() if file.own else {*in_force, *file.edited}
 
 
 @contextmanager
@@ -136,5 +144,8 @@ def _write(
     lines = file.lines.without({*keys, *values}).then(*SharedSettings.of(shown), *written)
 
     rewritten = {name: value for name, value in shown.items() if name not in KEPT_BY_LAUNCHER}
-    write_followed_file(plan, replace(file, lines=lines, rewritten={**file.rewritten, **rewritten}))
+    edited = tuple(sorted({*file.edited, *_from_own_lines(plan, file).intersection(rewritten)}))
+    write_followed_file(
+        plan, replace(file, lines=lines, rewritten={**file.rewritten, **rewritten}, edited=edited)
+    )
     return plan.settings.without(keys).then(*written)

@@ -61,7 +61,7 @@ class FollowedFile:
         path: absolute.
         own: for the redis.conf of a drop-in, its ports, its `dir`, and the launcher's parameters; else empty.
         rewritten: the cluster's settings that were written to it. They are due at the next start or restart.
-        edited: further keys that are due then. Only an earlier version leaves any.
+        edited: further keys that are due then. In DIR/drop-in.conf, those whose earlier line is still in use.
     """
 
     path: str

@@ -102,11 +102,12 @@ class Walk:
         model.commanded.pop(key, None)
 
         source, _ = model.configured.get(key, (None, None))
-        if key in model.written:
-            self._write(key)
-        elif self.cluster.kind == "bare-drop-in" and source is Source.LINE:
-            model.forget_line(key)
+        if self.cluster.kind == "bare-drop-in" and source is Source.LINE:
+            model.commanded[key] = model.preset[key]  # until the next start finds that the line is gone
+            model.write(key)
             self.file.pop(key, None)
+        elif key in model.written:
+            self._write(key)
         return f"config reset {key}"
 
     def _write(self, key):
@@ -261,6 +262,7 @@ def test_config_set_lasts_until_config_reset(bare, by):
     bare.cold_start()
     bare.expect({"timeout": "300"})
 
+    bare.run("config", "set", "timeout=400", target=target)
     bare.run("config", "reset", "timeout", target=target)
     bare.expect({"timeout": "0"})
     bare.cold_start()
@@ -326,13 +328,14 @@ def test_a_directory_at_another_path_has_its_own_file(bare, tmp_path, transfer):
 def test_what_the_last_release_has_stored_survives(make, kind):
     cluster = make(kind)
     cluster.version = OLD
+    repeated = ("--set", "maxmemory-samples=7")  # at each start, as in a container
     if kind == "cluster":
         cluster.conf.write_text("hz 20\ntimeout 100\nuser app on ~file\n")
-        cluster.create("--set", "slowlog-max-len=7")
+        cluster.create(*repeated, "--set", "slowlog-max-len=7")
         cluster.edit("hz", None)  # that release has kept the value of a deleted line
         cluster.cold_start()
     else:
-        cluster.create("--set", "slowlog-max-len=7", "--set", "hz=20", "--set", "user=app on ~file")
+        cluster.create(*repeated, "--set=slowlog-max-len=7", "--set=hz=20", "--set=user=app on ~file")
 
     cluster.run("config", "set", "maxmemory-samples=9")
     cluster.command("timeout", "300")
@@ -345,6 +348,6 @@ def test_what_the_last_release_has_stored_survives(make, kind):
     cluster.version = None
     stored = {"hz": "20", "slowlog-max-len": "7", "maxmemory-samples": "9", "timeout": "300"}
     for start in (cluster.up, cluster.cold_start):
-        start()
+        start(*repeated)
         cluster.expect(stored | {BOB: "1", "user app": "changed"})
         assert not cluster.admits()

@@ -67,7 +67,8 @@ class Model:
     def write(self, key):
         """A drop-in puts the present value into its file."""
         if (value := self.value_of(key)) is None:
-            self.forget_line(key)
+            self.lines.pop(key, None)
+            self.configured.pop(key, None)
             return
 
         self.lines[key] = value
@@ -75,8 +76,3 @@ class Model:
             self.configured[key] = Source.LINE, value
         else:
             self.written.add(key)
-
-    def forget_line(self, key):
-        self.lines.pop(key, None)
-        self.configured.pop(key, None)
-        self.written.discard(key)

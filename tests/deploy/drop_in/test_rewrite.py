@@ -54,3 +54,24 @@ def test_a_record_that_root_makes_belongs_to_the_clusters_user(tmp_path):
 
     write_followed_file(ClusterPlan(1, 1, 7000, 6379, tmp_path), FollowedFile("/file"))
     assert [each.stat().st_uid for each in tmp_path.glob("config-lines.*")] == [1234, 1234]
+
+
+@pytest.mark.parametrize("values", [["50"], ["50", "9"]])
+def test_a_reset_does_not_return_to_an_earlier_setting(tmp_path, values):
+    plan = drop_in(tmp_path, path := tmp_path / OWN_FILE, settings("timeout=9"), {})
+    for value in values:
+        write(plan, f"timeout={value}")
+
+    assert write(plan, resets=["timeout"]) == ["timeout=0"]
+    assert "timeout" not in path.read_text()
+    assert read_followed_file(plan).rewritten == {"timeout": "0"}  # for a first start with --config
+
+
+def test_a_reset_returns_to_the_value_of_an_option(tmp_path):
+    plan = drop_in(tmp_path, path := tmp_path / OWN_FILE, settings(), {})
+    plan = replace(plan, settings=plan.settings.then("timeout=9"))
+
+    for _ in range(2):
+        write(plan, "timeout=50")
+        assert write(plan, resets=["timeout"]) == []
+        assert path.read_text().endswith("timeout 9\n")
