@@ -19,6 +19,8 @@ from deploy.spec.plan import refuse_own_to_each
 from deploy.spec.proxy_port import refuse_other_layout
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
 from deploy.spec.users import default_in
+from node.config.cluster_parameters import why_not_shared
+from node.config.redis_conf import BY_ANY_NAME
 
 
 class Source(Enum):
@@ -89,18 +91,21 @@ def settle(facts: Facts, typed: SharedSettings, preset: Mapping[str, str]) -> Se
         typed: the settings of --set.
         preset: this cluster's values for parameters without a setting.
     """
-    file = facts.file
     if facts.known is None:
-        lines = NO_SETTINGS if file.now is None else file.now.lines.without(typed.values)
+        now = facts.file.now
+        lines = NO_SETTINGS if now is None else now.lines.without(typed.values)
         refuse_own_to_each(lines.then(*typed))
         defaults = SharedSettings.of(preset).without({*lines.values, *typed.values})
-        return Settled(defaults.then(*lines, *typed), defaults.then(*lines), typed, file.now)
+        return Settled(defaults.then(*lines, *typed), defaults.then(*lines), typed, now)
 
     present = facts.known.settings
     if facts.occasion is Occasion.SCALE:
         return Settled(present)
     if facts.occasion is Occasion.CONFIGURE:
         return Settled(present.then(*typed), typed=typed)
+
+    facts, typed, warnings = _below_own_file(facts, typed)
+    file = facts.file
 
     ends = lifetimes(hides_cluster=facts.hides_cluster)
     ends_commands = facts.occasion is Occasion.START and Event.STOP in ends[Source.COMMAND]
@@ -113,7 +118,33 @@ def settle(facts: Facts, typed: SharedSettings, preset: Mapping[str, str]) -> Se
         before = _with_edits(facts, start_from, file.now, typed, preset)
     else:
         before = _with_file_unread(present, file.now, file.added, typed)
-    return replace(_with_named(facts, present, before, typed), ends_commands=ends_commands)
+
+    settled = _with_named(facts, present, before, typed)
+    return replace(settled, ends_commands=ends_commands, notes=(*settled.notes, *warnings))
+
+
+def _below_own_file(facts: Facts, typed: SharedSettings) -> tuple[Facts, SharedSettings, list[str]]:
+    """A line of DIR/drop-in.conf stands for a setting of the cluster, so it overrides --set as that would.
+
+    A container repeats its --set at each start, which must not undo `grapevine config set`. Passwords and
+    users are no such settings. Returns the facts and the settings without those keys, and warnings.
+    """
+    last, now = facts.file.last, facts.file.now
+    if not facts.hides_cluster or last is None or now is None or now.own:
+        return facts, typed, []
+
+    lines = now.lines.parameters
+    keys = {name for name in typed.parameters.keys() & lines if not why_not_shared(BY_ANY_NAME[name])}
+    warnings = [
+        f"warning: the line for {name} in {now.path} overrides the new value, until you run grapevine config"
+        f" reset {name}"
+        for name in sorted(keys)
+        if lines[name] != typed.parameters[name]
+    ]
+
+    if not facts.file.is_read:  # their edits wait for the next start, like all others
+        now = replace(now, lines=now.lines.without(keys).then(*last.lines.only(keys)))
+    return replace(facts, file=replace(facts.file, now=now)), typed.without(keys), warnings
 
 
 def _without_commands(facts: Facts, present: SharedSettings) -> SharedSettings:

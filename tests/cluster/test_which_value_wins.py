@@ -129,10 +129,14 @@ class Walk:
     def _start(self, occasion, *, reads):
         """Tells the model of a start or restart, and returns its --set."""
         typed = {key: self.value_for(key) for key in self.rng.sample(KEYS, self.rng.randrange(2))}
+        options = [f"--set={option_for(key, value)}" for key, value in typed.items()]
+        if self.cluster.kind == "bare-drop-in":  # the lines of its file override --set
+            typed = {key: value for key, value in typed.items() if key == BOB or key not in self.file}
+
         self.model.run(occasion, self.file if reads else None, typed)
         for key in typed:  # only a later edit counts against --set
             _put(self.model.lines, key, self.file.get(key))
-        return [f"--set={option_for(key, value)}" for key, value in typed.items()]
+        return options
 
 
 def _put(lines, key, value):
@@ -267,6 +271,18 @@ def test_config_set_lasts_until_config_reset(bare, by):
     bare.expect({"timeout": "0"})
     bare.cold_start()
     bare.expect({"timeout": "0"})
+
+
+@pytest.mark.extended
+def test_the_repeated_options_of_a_container_do_not_undo_config_set(bare):
+    bare.cold_start("--set=timeout=100")
+    bare.run("config", "set", "timeout=300")
+    assert "overrides the new value" in bare.cold_start("--set=timeout=100")
+    bare.expect({"timeout": "300"})
+
+    bare.run("config", "reset", "timeout")
+    bare.cold_start("--set=timeout=100")
+    bare.expect({"timeout": "100"})
 
 
 @pytest.mark.extended

@@ -29,13 +29,14 @@ class Cluster:
 
     def __init__(self, kind):
         self.kind = KINDS[kind]
+        self.own = {"dir": "/", "port": "6379", "tls-port": "0"} if kind == "drop-in" else {}
         self.plan = self.record = None
         self.stored = {}
 
     def run(self, occasion, lines, typed):
         """`lines`: None if the command does not name the file."""
         typed = SharedSettings.of(typed)
-        now = self.record if lines is None else FollowedFile("/file", SharedSettings.of(lines))
+        now = self.record if lines is None else FollowedFile("/file", SharedSettings.of(lines), self.own)
         facts = replace(
             facts_of(self.plan, settings=typed, **({} if self.plan else self.kind)),
             occasion=occasion,
