@@ -33,7 +33,8 @@ def test_an_old_log_does_not_come_back(server):
     server.ask("SET a old")
     assert "stays as it was" not in server.restart()
     server.ask("SET a new")
-    assert "is from an earlier time" in server.restart("appendonly yes", 'save ""')
+    server.restart("appendonly yes", 'save ""')
+    assert any("the snapshot is newer" in each.read_text() for each in server.home.glob("node-*/node.log"))
     assert server.ask("GETSET a newest") == "new"
     assert "is kept as" not in server.restart("appendonly yes", 'save ""')
     assert server.ask("GET a") == "newest"

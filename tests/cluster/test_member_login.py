@@ -16,7 +16,6 @@ import redis
 from client.login import MEMBER_USER
 from client.ports import free_ports
 from deploy.local.record import existing_record
-from deploy.spec.settings import by_key
 from gossip.state import STATE_FILE
 from tests.cluster.local import HERE, grapevine, kill_leftovers, raw
 from tests.support.waiting import wait_until
@@ -114,7 +113,7 @@ def test_a_new_cluster_outlives_the_rotation_of_the_manual(start, tmp_path: Path
     nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, ">second")
     with pytest.raises(redis.ResponseError, match="does not have this password"):
         nodes[0].config_set("masteruser", MEMBER_USER, "masterauth", "NEW")
-    first = by_key(existing_record(tmp_path).settings)["masterauth"]
+    first = existing_record(tmp_path).settings.get("masterauth")
     nodes[0].config_set("masterauth", "second")
     with pytest.raises(redis.ResponseError, match=f"{cluster.ports[1]} could not afterwards"):
         nodes[0].execute_command("ACL", "SETUSER", MEMBER_USER, f"<{first}")
@@ -161,7 +160,7 @@ def test_no_reply_has_the_members_password(tmp_path: Path, kind: str) -> None:
         )
         assert started.returncode == 0, started.stderr
         plan = existing_record(tmp_path).plan(tmp_path)
-        secret = by_key(plan.settings)["masterauth"].encode()
+        secret = plan.settings.get("masterauth").encode()
         ports = {plan.address_of(each.port).port for each in plan.processes()}
         ports |= {plan.proxy_port, *(plan.endpoints.ports() if plan.endpoints else ())} - {0}
 
@@ -212,7 +211,7 @@ def test_no_command_sends_the_members_password_to_a_clients_own_port(tmp_path: P
                 first_words = pool.submit(first_words_at, listener)
                 raw(port, "AUTH word", "SET key value", *dialling, f"REPLICAOF 127.0.0.1 {own}")
             heard += first_words.result()
-        assert by_key(plan.settings)["masterauth"].encode() not in heard
+        assert plan.settings.get("masterauth").encode() not in heard
 
 
 def first_words_at(listener: socket.socket) -> bytes:

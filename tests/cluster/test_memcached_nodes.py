@@ -16,43 +16,40 @@ from pymemcache.exceptions import MemcacheServerError
 from pymemcache.serde import pickle_serde
 
 from client.ports import BUS_OFFSET, can_bind, free_ports
-from deploy.local.record import ClusterRecord
+from deploy.launch.resolve import resolve
 from deploy.spec.arguments import node_arguments
-from deploy.spec.options import UpOptions
 from deploy.spec.plan import MEMCACHED, ClusterPlan, PlanError
-from deploy.spec.shape import resolve
 from tests.cluster.local import grapevine, kill_leftovers, launched, threaded_cache
 from tests.support.memcached import told_nodes
+from tests.support.specs import facts_of, planned
 
 
 def test_the_wish_is_filled_up(tmp_path: Path) -> None:
-    record = resolve(UpOptions(tmp_path, engine=MEMCACHED), None, 6379)
-    assert (record.shards, record.replicas, record.port, record.router_port) == (1, 0, 11211, 0)
-    assert resolve(UpOptions(tmp_path), record, 6379).engine == MEMCACHED
+    plan = planned(engine=MEMCACHED)
+    assert (plan.shards, plan.replicas, plan.port, plan.router_port) == (1, 0, 11211, 0)
+    assert planned(plan).engine == MEMCACHED
     with pytest.raises(PlanError, match="--engine redis"):
-        resolve(UpOptions(tmp_path, engine="redis"), record, 6379)
+        planned(plan, engine="redis")
     with pytest.raises(PlanError, match="no replicas"):
-        resolve(UpOptions(tmp_path, engine=MEMCACHED, replicas=1), None, 6379)
+        planned(engine=MEMCACHED, replicas=1)
     with pytest.raises(PlanError, match="no replicas"):
         ClusterPlan(1, 1, 11211, 0, tmp_path, engine=MEMCACHED)
 
 
 def test_a_port_for_memcached_clients_speaks_tls_if_that_was_said(tmp_path: Path) -> None:
-    plain = resolve(UpOptions(tmp_path, engine=MEMCACHED), None, 6379)
-    secure = resolve(UpOptions(tmp_path, engine=MEMCACHED, tls=True), None, 6379)
+    plain, secure = planned(engine=MEMCACHED), planned(engine=MEMCACHED, tls=True)
     assert (plain.memcached_tls, secure.memcached_tls) == (False, True)
-    for record, words in ((plain, "memcached-port=11211"), (secure, "memcached-tls-port=11211")):
-        plan = record.plan(tmp_path)
+    for plan, words in ((plain, "memcached-port=11211"), (secure, "memcached-tls-port=11211")):
         assert words in node_arguments(plan, next(plan.nodes()))
+
+    def has_tls(known: ClusterPlan, **options) -> bool:
+        return resolve(replace(facts_of(known, **options), has_tls=True)).plan.memcached_tls
+
     # A cluster that speaks TLS, from before there was any for memcached clients.
-    (tmp_path / "tls").mkdir()
-    (tmp_path / "tls" / "ca.crt").touch()
-    shared = ClusterRecord(3, 1, 7000, 6379, memcached_port=11211)
-    assert not resolve(UpOptions(tmp_path), shared, 6379).memcached_tls
-    assert resolve(UpOptions(tmp_path, tls=True), shared, 6379).memcached_tls
-    assert resolve(
-        UpOptions(tmp_path, memcached_port=11211), replace(shared, memcached_port=0), 6379
-    ).memcached_tls
+    shared = ClusterPlan(3, 1, 7000, 6379, tmp_path, memcached_port=11211)
+    assert not has_tls(shared)
+    assert has_tls(shared, tls=True)
+    assert has_tls(replace(shared, memcached_port=0), memcached_port=11211)
 
 
 @pytest.mark.extended
@@ -138,21 +135,17 @@ def test_nodes_come_and_go(tmp_path: Path) -> None:
     assert (ended.returncode, leftovers) == (0, []), ended.stdout + ended.stderr
 
 
-def test_the_wish_for_several_cores_is_filled_up(tmp_path: Path) -> None:
-    record = resolve(UpOptions(tmp_path, engine=MEMCACHED, threads=2), None, 6379)
-    assert (record.shards, record.replicas, record.routers, record.memcached_port) == (2, 0, 2, 11211)
-    assert (
-        resolve(UpOptions(tmp_path, engine=MEMCACHED, threads=2, port=11211), record, record.router_port)
-        == record
-    )
-    plan = record.plan(tmp_path)
+def test_the_wish_for_several_cores_is_filled_up() -> None:
+    plan = planned(engine=MEMCACHED, threads=2)
+    assert (plan.shards, plan.replicas, plan.routers, plan.memcached_port) == (2, 0, 2, 11211)
+    assert planned(plan, engine=MEMCACHED, threads=2, port=11211) == plan
     assert [each.port for each in plan.processes()] == [11212, 11213, 11214, 11215]
-    for wrong in (UpOptions(tmp_path, threads=2), UpOptions(tmp_path, engine=MEMCACHED, threads=2, shards=3)):
+    for wrong in ({"threads": 2}, {"engine": MEMCACHED, "threads": 2, "shards": 3}):
         with pytest.raises(PlanError, match="--threads"):
-            resolve(wrong, None, 6379)
+            planned(**wrong)
     with pytest.raises(PlanError, match="--threads 3"):
-        resolve(UpOptions(tmp_path, threads=3), record, record.router_port)
-    assert resolve(UpOptions(tmp_path, engine=MEMCACHED, threads=1), None, 6379).engine == MEMCACHED
+        planned(plan, threads=3)
+    assert planned(engine=MEMCACHED, threads=1).engine == MEMCACHED
 
 
 @pytest.mark.extended
