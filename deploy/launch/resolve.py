@@ -69,7 +69,9 @@ def _for_running(facts: Facts) -> Spec:
     assert known is not None
     settled = settle(facts, options.settings, PRESET if facts.hides_cluster else {})
 
-    plan = replace(scaled_plan(known, options), settings=settled.settings)
+    plan = replace(known, settings=settled.settings)
+    if options.shards is not None and options.replicas is not None:
+        plan = scaled_plan(plan, options.shards, options.replicas, options.node_ports)
     if options.routers is not None:
         plan = with_router_count(plan, options.routers, facts.ports)
 

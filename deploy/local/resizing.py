@@ -16,6 +16,7 @@ from deploy.local.orders import WantedNodes
 from deploy.local.own_members import first_own
 from deploy.spec.plan import ClusterPlan, ProcessPlan
 from deploy.spec.settings import SharedSettings
+from deploy.spec.shape import scaled_plan
 
 
 async def answering_port(plan: ClusterPlan, ports: Sequence[int] = ()) -> int:
@@ -119,20 +120,19 @@ class Resizing:
         for child in going:
             await self._forget(child)
 
-        then = replace(before, shards=wanted.shards, replicas=wanted.replicas, ports=wanted.ports)
+        then = scaled_plan(before, wanted.shards, wanted.replicas, wanted.ports)
         coming = [each for each in then.nodes() if each.port not in nodes]
         for process in coming:
             await self._make_room(process)
 
-        has_pages = before.router_port and before.settings.get("http-port", "0") != "0"
         cluster.plan = replace(cluster.plan, seed=seed)
         cluster.change(
-            shards=wanted.shards,
-            replicas=wanted.replicas,
-            ports=wanted.ports,
+            shards=then.shards,
+            replicas=then.replicas,
+            ports=then.ports,
             settings=cluster.plan.settings if wanted.settings is None else SharedSettings(wanted.settings),
-            first_shards=before.first_shards or before.shards,
-            router_index=before.first_router_index if has_pages else before.router_index,
+            first_shards=then.first_shards,
+            router_index=then.router_index,
         )
         for process in coming:
             self._begin_child(Child(cluster, process, self._spawner))

@@ -90,13 +90,14 @@ async def scale(
     """
     try:
         await _until_formed(directory, reporter, stop)
-        record = scalable(directory)
-        await launcher_facts(directory)  # slots must not move for an order that it would refuse
         Shape(1 if shards is None else shards, replicas or 0)  # refuses impossible numbers at once
-        plan = record.plan(directory)
-        enter_own(plan)
-        await refuse_neighbours(plan)
-        with scaling_alone(directory):
+        with scaling_alone(directory):  # first, because no other command may change the plan from here on
+            record = scalable(directory)
+            await launcher_facts(directory)  # slots must not move for an order that it would refuse
+            plan = record.plan(directory)
+            enter_own(plan)
+            await refuse_neighbours(plan)
+
             there = shape_of((await _see(plan)).values(), shards, record.replicas)
             shape = Shape(
                 there.shards if shards is None else shards, there.replicas if replicas is None else replicas
@@ -116,12 +117,11 @@ async def scale(
 
             if found is not None and not dry_run:
                 first, *later = found.shapes
-                await _Scaling(directory, first, reporter, found.down).run(stop, ending)
+                plan = await _Scaling(plan, first, reporter, found.down).run(stop, ending)
                 for each in later:
-                    await _Scaling(directory, each, reporter).run(stop)
+                    plan = await _Scaling(plan, each, reporter).run(stop)
                 reporter.note(f"the cluster has {shape}")
             if (found is None or not dry_run) and not _is_placed_on_purpose(plan):
-                plan = scalable(directory).plan(directory)
                 await repair_placement(
                     plan.address_of(await answering_port(plan)), reporter, stop, dry_run=dry_run
                 )
@@ -268,19 +268,17 @@ def scaling_alone(directory: Path) -> Iterator[None]:
 class _Scaling:
     """Takes the cluster from its current shape to the wanted one. For `down` see `next_step`."""
 
-    def __init__(self, directory: Path, shape: Shape, reporter: Reporter, down: Sequence[int] = ()) -> None:
+    def __init__(self, plan: ClusterPlan, shape: Shape, reporter: Reporter, down: Sequence[int] = ()) -> None:
         self._down = down
-        self._directory = directory
+        self._plan = plan  # the launcher has this one
         self._shape = shape
         self._reporter = reporter
         self._refusal = ""
         self._slots_moving = 0
 
-    def _plan(self) -> ClusterPlan:
-        return existing_record(self._directory).plan(self._directory)
-
-    async def run(self, stop: trio.Event, ending: Sequence[int] = ()) -> None:
-        plan = self._plan()
+    async def run(self, stop: trio.Event, ending: Sequence[int] = ()) -> ClusterPlan:
+        """Returns the new plan."""
+        plan = self._plan
         if going := [port for port in ending if port in plan.node_ports]:
             views = await self._poll(plan)
             if owners := [f"node-{port}" for port in going if port in views and views[port].owned]:
@@ -301,17 +299,18 @@ class _Scaling:
             except Failed as second:
                 raise Failed(f"{error}. The cluster may go on scaling: {second}") from None
             raise Failed(f"{error}. Scaling has stopped: run the same command to resume") from None
+        return self._plan
 
     async def _withdraw(self) -> None:
         """Withdraws the target, so that the cluster does not go on by itself, and lets migrations end."""
         await self._want("NONE")
         with trio.move_on_after(ORDER_MS / 1000):  # migrations that await a vote end within seconds
-            while await self._any_moving(self._plan()):  # noqa: ASYNC110 (it polls other processes)
+            while await self._any_moving(self._plan):  # noqa: ASYNC110 (it polls other processes)
                 await trio.sleep(POLL_INTERVAL_S)
 
     async def _want(self, *words: str) -> None:
         """Sends CLUSTER SHAPE. Raises Failed if the voters do not accept it."""
-        plan = self._plan()
+        plan = self._plan
         await self._send(plan, await answering_port(plan), "SHAPE", *words)
         if self._refusal:
             raise Failed(f"cannot set the target shape{self._refusal}")
@@ -324,12 +323,12 @@ class _Scaling:
         while True:
             if stop.is_set():
                 raise Interrupted
-            plan = self._plan()
+            plan = self._plan
             views = await self._poll(plan)
             listed = plan.listed_addresses(views.values())
             step = next_step(views, listed, self._shape, _zones(plan), self._down)
             if step.done and self._settled(views):
-                await resize(plan, self._shape, plan.node_ports)
+                self._plan = await resize(plan, self._shape, plan.node_ports)
                 return
             waits = self._waits(step, views)
             if any(views[port].removed for port in step.retire if port in views):
@@ -356,7 +355,7 @@ class _Scaling:
                 if step.moves and await self._any_moving(plan):
                     since = trio.current_time()  # large slots have no time limit
                     continue
-                raise Failed(f"timed out: {waiting}; logs: {self._directory}/*/node.log{self._refusal}")
+                raise Failed(f"timed out: {waiting}; logs: {plan.directory}/*/node.log{self._refusal}")
             if waits:
                 self._show(step, f"{waits}; {trouble}" if trouble else waits)
                 await trio.sleep(
@@ -393,7 +392,7 @@ class _Scaling:
         if step.start:
             ports = ports_for_new_nodes(plan, step.start)
             self._reporter.progress(f"starting {many(step.start, 'node')}")
-            await resize(plan, self._shape, sorted([*plan.node_ports, *ports]))
+            self._plan = await resize(plan, self._shape, sorted([*plan.node_ports, *ports]))
         elif step.retire:
             self._reporter.progress(f"stopping {many(len(step.retire), 'node')}")
             await self._retire(step.retire, plan, views)
@@ -440,11 +439,11 @@ class _Scaling:
                 return  # the next poll retries
         self._refusal = ""
         self._down = [port for port in self._down if port in staying]  # a new node may get a freed port
-        await resize(plan, self._shape, staying)
+        self._plan = await resize(plan, self._shape, staying)
 
 
-async def resize(plan: ClusterPlan, shape: Shape, ports: Sequence[int]) -> None:
-    """Makes the launcher of this plan supervise exactly the nodes at these ports. Raises Failed."""
+async def resize(plan: ClusterPlan, shape: Shape, ports: Sequence[int]) -> ClusterPlan:
+    """Makes the launcher supervise exactly the nodes at these ports. Returns its new plan. Raises Failed."""
     directory = plan.directory
     options = UpOptions(directory, shape.shards, shape.replicas, node_ports=tuple(ports))
     then = resolve(read_scaling(options, plan)).plan
@@ -454,6 +453,7 @@ async def resize(plan: ClusterPlan, shape: Shape, ports: Sequence[int]) -> None:
         await reshape(directory, WantedNodes(then.shards, then.replicas, then.ports))
     except OSError as error:
         raise Failed(f"cannot write to {directory}: {error.strerror}") from None
+    return then
 
 
 def _has_to_save(view: NodeView) -> bool:

@@ -76,15 +76,16 @@ def existing_plan(facts: Facts, options: UpOptions, settings: SharedSettings) ->
     return plan
 
 
-def scaled_plan(known: ClusterPlan, options: UpOptions) -> ClusterPlan:
-    """With the nodes that `scale` names, if it names any."""
-    if not options.node_ports:
-        return known
+def scaled_plan(known: ClusterPlan, shards: int, replicas: int, ports: tuple[int, ...]) -> ClusterPlan:
+    """With the nodes at these ports. The processes that stay keep their zones and their ports for HTTP."""
+    has_pages = known.router_port and known.settings.get("http-port", "0") != "0"
     return replace(
         known,
-        shards=_given_or(options.shards, known.shards),
-        replicas=_given_or(options.replicas, known.replicas),
-        ports=options.node_ports,
+        shards=shards,
+        replicas=replicas,
+        ports=ports,
+        first_shards=known.first_shards or known.shards,
+        router_index=known.first_router_index if has_pages else known.router_index,
     )
 
 

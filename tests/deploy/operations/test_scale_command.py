@@ -188,7 +188,7 @@ async def test_no_node_ends_while_nobody_can_tell_its_role(tmp_path):
     ports = free_ports(2)
     write_record(tmp_path, ClusterRecord(1, 1, ports[0], 0, formed=True))
     with pytest.raises(Failed, match="none of the other nodes answers"):
-        await _Scaling(tmp_path, Shape(1, 0), None).run(None, [ports[0]])
+        await _Scaling(existing_record(tmp_path).plan(tmp_path), Shape(1, 0), None).run(None, [ports[0]])
 
 
 @pytest.mark.parametrize(("count", "planned", "replicas"), [(3, 1, 1), (2, 1, 0), (4, 2, 1), (4, 0, 0)])
