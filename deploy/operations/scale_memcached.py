@@ -17,7 +17,7 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply
 from deploy.local.access.own_login import enter_own
-from deploy.local.orders import launcher_facts
+from deploy.local.orders import launcher_facts, supervised_record
 from deploy.local.record import existing_record
 from deploy.operations.scale_local import ports_for_new_nodes, resize
 from deploy.operations.scale_memory import check_new_processes
@@ -49,7 +49,7 @@ def scale_nodes(
     wanted = len(ports) if count is None else count
     if not 1 <= wanted <= SHARDS_MAX:
         raise Failed(f"--nodes {wanted}: choose 1 to {SHARDS_MAX}")
-    trio.run(launcher_facts, directory)
+    supervised_record(directory)
     if wanted == len(ports):
         reporter.note(f"there are {wanted} nodes already")
         return 0
@@ -83,6 +83,7 @@ def _fewer(ports: Sequence[int], count: int, ending: Sequence[int]) -> tuple[int
 
 
 async def _change(plan: ClusterPlan, ports: tuple[int, ...]) -> None:
+    await launcher_facts(plan.directory)  # no node must be delisted for an order that it would refuse
     if len(ports) < plan.node_count:
         await _announce_nodes(plan, ports)
         await trio.sleep(HEARD_S)
