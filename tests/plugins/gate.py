@@ -13,7 +13,7 @@ GATE_PATHS = (
     "tests/chaos/sim/",
     "tests/deploy/advice/test_advice_comes_true.py",
     "tests/deploy/kubernetes/test_pod.py",
-    "tests/deploy/local/test_drop_in_preset.py",
+    "tests/deploy/drop_in/test_preset.py",
     "tests/deploy/local/test_reshaping.py",
     "tests/deploy/machines/test_setup.py",
     "tests/gossip/test_large_clusters.py",

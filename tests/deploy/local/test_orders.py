@@ -77,7 +77,7 @@ def test_a_launcher_before_0_13_is_refused_and_can_be_stopped(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "forking"),
-    [(NEW, Forking.CURRENT), pytest.param(OLD, Forking.OUTDATED, marks=needs_release)],
+    [(NEW, Forking.CURRENT), pytest.param(OLD, Forking.OUTDATED, marks=[needs_release, pytest.mark.long])],
     ids=["new", "old"],
 )
 def test_a_launcher_that_restarts_nothing_is_known_as_such(tmp_path, version, forking):

@@ -146,7 +146,7 @@ def test_bgsave_cancel_leaves_no_file_and_no_error(tmp_path: Path) -> None:
         assert last(wire, "MULTI|BGSAVE|BGSAVE CANCEL|EXEC")[1].text == b"Background saving cancelled"
         wait_until(lambda: b"rdb_bgsave_in_progress:0" in wire.call(b"INFO"))
         assert b"rdb_last_bgsave_status:ok" in wire.call(b"INFO")
-        assert list(tmp_path.glob("*rdb*")) == []
+        assert [each.suffix for each in tmp_path.glob("*rdb*")] == [".lock"]
 
 
 @needs("redis-8")

@@ -8,6 +8,7 @@ from deploy.spec.proxy_port import refuse_other_layout
 from node.config.config import Config, ConfigError, describe_unknown
 from node.config.siblings import LAUNCHER_LOCK
 from node.databases import layout_of
+from tests.support.specs import settings
 
 PREFIX = "router-prefix-databases=yes"
 
@@ -65,7 +66,7 @@ def test_a_process_takes_what_its_launcher_passes_on(tmp_path):
 
 
 def test_the_layout_may_be_set_only_in_place_of_a_value_with_an_effect():
-    refuse_other_layout([PREFIX, "cluster-databases=2"], ["spread-databases=0"])
+    refuse_other_layout(settings(PREFIX, "cluster-databases=2"), settings("spread-databases=0"))
     for before in ([PREFIX], [PREFIX, "cluster-databases=2", "spread-databases=0"], ["router-database=1"]):
         with pytest.raises(PlanError):
-            refuse_other_layout(before, ["spread-databases=none"])
+            refuse_other_layout(settings(*before), settings("spread-databases=none"))
