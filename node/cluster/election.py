@@ -87,7 +87,8 @@ return within `return_wait_ms`, an in-sync replica campaigns with stored data: w
 stored, too.
 
 A snapshot may be hours old, unless the primary wrote it as it stopped in order (`LocalCopy.may_be_old`). Its
-owner waits for the unreachable members as an empty primary does, as a candidate too.
+owner waits for the unreachable members as an empty primary does, as a candidate too. It also yields to any
+in-sync replica with a copy in memory, because an announced offset may predate that replica's last writes.
 
 Rejected: letting all replicas campaign at once and the voters choose. The voters would have to persist the
 offsets, which change all the time.
@@ -797,7 +798,7 @@ class Election:
         # The offset of stored data from an older epoch is not comparable: that history may have forked.
         enough = self.copy.stored[1] if self.copy.stored[0] == self.shard.epoch else -1
         may_lack_writes = self.shard.quorum and not self.copy.has_acknowledged(self.shard, self.member_id)
-        if may_lack_writes:
+        if may_lack_writes or self.copy.may_be_old(self.shard):
             enough = -1  # a replica may have confirmed more than it has announced
 
         # An offset that we know from other members or from our state file may predate that member's restart.

@@ -86,6 +86,8 @@ MOVED, LEFT = memory(99) | {"shard_id": "other"}, {"status": "left"}
         (OLD, WITHOUT_R, EMPTY, DEAD, (P, 5_000)),
         (OLD, {}, disk(49), EMPTY, (P, 0)),
         (OLD, {}, DEAD, memory(51), (R, 0)),
+        (OLD, {}, EMPTY, memory(10), (R, 0)),
+        (OLD, WITHOUT_R, EMPTY, memory(10), (P, 0)),
         (OLD | {"missing_copy_timeout_ms": 0}, {}, DEAD, EMPTY, None),
         ({"stored": (1, 50)}, {}, DEAD, EMPTY, None),
         ({"missing_copy_timeout_ms": 3_000}, {}, DEAD, EMPTY, (P, 3_000)),
