@@ -61,9 +61,9 @@ def write_users(cluster, password):
     cluster.aclfile.write_text(f"user default on >secret {ALL}\nuser app on >{password} {ALL}\n")
 
 
-def check_key(cluster, *, is_expected):
-    assert bus_key_file(cluster.home).exists() == is_expected
-    assert {cluster.info(each)["grapevine_gossip_sealed"] for each in cluster.nodes} == {is_expected}
+def check_key(cluster):
+    assert bus_key_file(cluster.home).exists()
+    assert {cluster.info(each)["grapevine_gossip_sealed"] for each in cluster.nodes} == {True}
 
 
 def check_new_user(cluster, at):
@@ -88,7 +88,7 @@ def test_a_directory_gets_a_login_and_a_key_and_can_go_back(cluster, kind):
         assert cluster.admits(None, None) == {kind == "open"}
         if version is NEW:
             assert cluster.setting("masteruser") == {MEMBER_USER}
-            check_key(cluster, is_expected=True)
+            check_key(cluster)
 
 
 def test_a_second_upgrade_gives_the_members_their_login_again(cluster):
@@ -188,7 +188,7 @@ def test_tls_lines_keep_their_meaning(cluster):
     for version in (NEW, OLD):
         cluster.cold_start(version)
         cluster.check_data(version)
-        check_key(cluster, is_expected=True)
+        check_key(cluster)
 
 
 # Rolling upgrades
@@ -219,7 +219,7 @@ def test_a_rolling_upgrade_changes_no_identity(cluster, kind, launcher, way):
     cluster.check_data(NEW)
     assert cluster.identity() == identity
     assert cluster.admits(None, None) == {kind == "open"}
-    check_key(cluster, is_expected=kind != "open")
+    check_key(cluster)
 
 
 def test_a_rolling_restart_goes_back_after_a_cold_start(cluster):
@@ -274,8 +274,10 @@ def test_config_set_requirepass_reaches_both_versions(cluster, launcher):
 
     cluster.upgrade(cluster.nodes[0])
     assert cluster.admits(None, "secret") == {False}
-    cluster.cold_start(NEW)
-    assert cluster.admits(None, "secret") == {False}
+
+    cluster.cold_start(NEW)  # without CONFIG REWRITE, the file's password returns
+    cluster.access = {"password": "secret"}
+    assert cluster.admits(None, "changed") == {False}
     cluster.check_data(NEW)
 
 
@@ -284,9 +286,9 @@ def join_by_hand(cluster):
     address = (LOCAL_HOST, free_ports(1).start)
     primary = "{}:{}".format(*cluster.nodes[0])
     words = ["node", "--cluster", "--port", address[1], "--dir", cluster.folder / "by-hand"]
-    words += ["--join", primary, "--replica-of", primary, *timings.options()]
+    words += ["--join", primary, "--replica-of", primary, bus_key_of(cluster.home), *timings.options()]
     if cluster.access:
-        words += ["--set", "requirepass=secret", "--set", "masterauth=secret", bus_key_of(cluster.home)]
+        words += ["--set", "requirepass=secret", "--set", "masterauth=secret"]
     cluster.start(address, OLD.argv(*words))
     cluster.nodes.append(address)
     cluster.check_data(OLD)
@@ -298,10 +300,9 @@ def test_a_member_that_was_joined_by_hand_stays(cluster, kind):
     create(cluster, kind)
     outsider = join_by_hand(cluster)
 
-    assert ("grapevine seal" in cluster.cold_start(NEW)) == (kind == "open")
+    cluster.cold_start(NEW)
     cluster.check_data(OLD, NEW)
-    assert "finish the upgrade" in cluster.run(NEW, "seal", status=1)
-    check_key(cluster, is_expected=kind != "open")
+    check_key(cluster)
 
     # The others must be able to log in there, too.
     cluster.ask("CLUSTER FAILOVER", outsider)
@@ -362,9 +363,17 @@ def test_a_redis_replica_goes_on_replicating(stack, tmp_path):
     replica.wait(lambda: replica.ask("DBSIZE") == 2, "the second key")
 
 
-# `setup` and the chart
+# `apply` and the chart
 
 HOSTS = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
+
+WRITE_HOSTS = """
+from pathlib import Path
+from deploy.apply.cluster_file import read_cluster_file
+from deploy.apply.host_files import write_hosts
+files = Path(sys.argv[1])
+write_hosts(read_cluster_file(files.with_suffix(".toml")), files)
+"""
 
 # Only the pods' names resolve.
 POD = """
@@ -396,11 +405,13 @@ def replace_one_by_one(members, start, addresses):
     assert members.admits(None, None) == {False}
 
 
-def test_the_files_of_setup_serve_both_versions(stack, tmp_path):
+def test_the_files_of_apply_serve_both_versions(stack, tmp_path):
     port, router_port = free_ports(2)
     files = tmp_path / "files"
-    options = ("--drop-in", "--nodes", 1, "--port", port, "--router-port", router_port, *timings.options())
-    OLD.run("setup", *HOSTS, "--dir", files, *options)
+    keys = f"machines = {list(HOSTS)}\nshards = 1\nreplicas = 2\ndrop-in = true\n"
+    keys += f"port = {port}\nrouter-port = {router_port}\n[parameters]\n"
+    files.with_suffix(".toml").write_text(keys + "\n".join(timings.settings()))
+    output_of(OLD.program(WRITE_HOSTS, str(files)))
     members = Members(stack, tmp_path, [(host, port) for host in HOSTS], (HOSTS[0], router_port))
     authority = str(files / "tls/ca.crt")
     password = (files / "password").read_text().strip()
@@ -426,10 +437,7 @@ def test_the_files_of_setup_serve_both_versions(stack, tmp_path):
     OLD.run("scale", "--shards", 1, "--replicas", 2, "--yes", "-u", url, "--cacert", authority)
 
     before = configuration()
-    NEW.run("apply", f"{files}.toml")
-    described = read_cluster_file(files.with_suffix(".toml"))
-    assert (described.shape.shards, described.shape.replicas) == (1, 2)
-    write_hosts(described, files)
+    write_hosts(read_cluster_file(files.with_suffix(".toml")), files)
     assert configuration() == before
     replace_one_by_one(members, start, members.all)
 

@@ -351,7 +351,7 @@ def test_enable_cluster_finishes_after_it_was_killed_at_each_step(group):
 def test_enable_cluster_outlasts_a_lost_connection_during_its_rewrite(group):
     alone = group("appendonly=yes")
     words = ("enable-cluster", "--dir", str(alone.directory), "--yes")
-    program = Interruption("step-fails", 3, 0).program()
+    program = Interruption("step-fails", 5, 0).program()
     done = subprocess.run([*program, *words], cwd=HERE, capture_output=True, text=True, check=False)
 
     assert (done.returncode, "did not rewrite its files" in done.stdout) == (0, True), done
