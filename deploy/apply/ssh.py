@@ -25,6 +25,8 @@ from deploy.local.spawn import describe_exit
 OPTIONS: Final = ("BatchMode=yes", "ConnectTimeout=10", "ServerAliveInterval=5", "ServerAliveCountMax=6")
 SSH_FAILED: Final = 255
 _IS_OFF: Final = re.compile("timed out|No route to host|Host is down|Network is unreachable")
+# With ProxyJump, ssh ends with one of these, and has given the reason before.
+_AFTER_JUMP: Final = re.compile("stdio forwarding failed|kex_exchange_identification|closed by UNKNOWN")
 _REMOTE: Final = (
     'place=$(mktemp -d) && trap \'rm -rf "$place"\' EXIT && cd "$place" && tar -xm --no-same-owner &&'
     ' flock /run/grapevine-apply.lock "$@"'
@@ -35,8 +37,16 @@ _AS_ROOT: Final = 'if [ "$(id -u)" = 0 ]; then exec "$@"; else exec sudo -n "$@"
 class Unreachable(Failed):
     """`ssh` has not logged in. `is_off`: the host has not even answered."""
 
-    def __init__(self, login: str, reason: str) -> None:
-        self.is_off = _IS_OFF.search(reason) is not None
+    def __init__(self, login: str, errors: str) -> None:
+        *earlier, last = errors.strip().splitlines() or [""]
+        reason = last
+        while earlier and _AFTER_JUMP.search(reason):
+            reason = earlier.pop()
+
+        # If the jump host is off itself, nothing is known of the host behind it.
+        is_about_host = reason == last or "open failed" in reason
+        self.is_off = is_about_host and _IS_OFF.search(reason) is not None
+        reason = reason.removeprefix("ssh: ").rstrip(".")
         remedy = "Start it" if self.is_off else f"Make `ssh {login}` work without a question"
         super().__init__(f"ssh cannot log in ({reason}). {remedy}")
 
@@ -47,6 +57,14 @@ class Ssh:
 
     user: str
     variables: Mapping[str, str]
+
+    def login(self, host: str) -> str:
+        return f"{self.user}@{host}" if self.user else host
+
+    def command(self, host: str, *words: str) -> list[str]:
+        """The command that runs these words as root."""
+        remote = shlex.join(["sh", "-c", _AS_ROOT, "-", *words])
+        return ["ssh", "-T", *(f"-o{each}" for each in OPTIONS), "--", self.login(host), remote]
 
     async def run(
         self, folder: Path, script: str, *words: str, files: Mapping[str, bytes] | None = None
@@ -59,11 +77,8 @@ class Ssh:
         Raises:
             Unreachable, Failed: the text does not name the host.
         """
-        login = f"{self.user}@{folder.name}" if self.user else folder.name
         variables = [f"{name}={value}" for name, value in self.variables.items() if value]
-        as_root = ["sh", "-c", _AS_ROOT, "-"]
-        remote = [*as_root, "sh", "-c", _REMOTE, "-", "env", *variables, "sh", script, *words]
-        command = ["ssh", "-T", *(f"-o{each}" for each in OPTIONS), "--", login, shlex.join(remote)]
+        command = self.command(folder.name, "sh", "-c", _REMOTE, "-", "env", *variables, "sh", script, *words)
         packed = _packed({**files_without_secrets(folder), **(files or {})})
 
         try:
@@ -77,7 +92,7 @@ class Ssh:
 
         errors = done.stderr.decode(errors="replace").strip()
         if done.returncode == SSH_FAILED:
-            raise Unreachable(login, errors.rpartition("\n")[2].removeprefix("ssh: ").rstrip("."))
+            raise Unreachable(self.login(folder.name), errors)
         if done.returncode:
             raise Failed(errors or f"{script} {describe_exit(done.returncode)}")
         return done.stdout.decode(errors="replace").splitlines()
