@@ -102,6 +102,7 @@ class InstallInOneFolder(install_lib):
             to.parent.mkdir(parents=True, exist_ok=True)
             self.copy_file(source, str(to))
         (plugin / "py.typed").touch()
+        self.copy_file("constraints.txt", str(folder))  # grapevine apply installs these versions
         for name, text in ENTRY_FILES.items():
             Path(self.install_dir, name).write_text(text)
         return [str(path) for path in folder.rglob("*") if path.is_file()]

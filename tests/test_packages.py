@@ -111,7 +111,7 @@ def test_sources_are_packed_whole_and_the_wheel_has_what_runs(tmp_path: Path) ->
     rooms = {path for path in rooms if not path.is_relative_to("node/engine/testing")}
     wanted = {path for path in rooms if path.suffix in {".py", ".pyi", ".toml"} or path.name == "py.typed"}
     wanted.remove(Path("deploy/helm/grapevine/make_keys.py"))  # the chart's copy of a module
-    wanted |= {Path("__init__.py"), Path("__main__.py")}
+    wanted |= {Path("__init__.py"), Path("__main__.py"), Path("constraints.txt")}
     wanted |= {Path("pytest_grapevine/__init__.py"), Path("pytest_grapevine/py.typed")}
     extra = {
         ("bench", ".c"),

@@ -14,6 +14,8 @@ fail() {
     exit 1
 }
 
+# The manual puts Python there, and the path of sudo may lack it.
+PATH=$PATH:/usr/local/bin:/opt/python3.15/bin
 python=${PYTHON:-$(command -v python3.15 || echo python3)}
 address=$(cat address)
 units=$(cut -d ' ' -f 1 units)
@@ -173,8 +175,13 @@ fi
 if [ -n "$wheel" ]; then
     if [ ! -e "$home/installed" ]; then
         "$python" -m venv --clear "$home" || fail "cannot create $home: the venv module of $python does not work"
-        "$home/bin/pip" install --quiet --disable-pip-version-check "./${wheel}[s3]" ||
-            fail "cannot install $wheel with $("$python" --version): the wheel must be built for that version, and pip needs its index"
+        # The wheel names the versions that its release was tested with, so a host that comes later gets the same ones.
+        "$python" -c 'import sys, zipfile; print(zipfile.Path(*sys.argv[1:]).read_text())' "$wheel" grapevine/constraints.txt >constraints.txt ||
+            fail "$wheel does not name its libraries' versions: build it again with make wheel"
+        "$home/bin/pip" install --quiet --disable-pip-version-check --constraint constraints.txt "./${wheel}[s3]" ||
+            fail "cannot install $wheel with $("$python" --version): the wheel must be built for that version," \
+                "and pip needs an index with the versions in the wheel's grapevine/constraints.txt"
+        cp "$wheel" "$home/" # for a new workstation
         touch "$home/installed"
     fi
     # The link is for people. A directory in its place is somebody's own installation, such as a drop-in's.

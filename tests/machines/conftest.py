@@ -30,7 +30,8 @@ def wheels(tmp_path_factory):
     place = tmp_path_factory.mktemp("wheels")
     wheel = build_wheel(shutil.copytree(ROOT, place / "checkout", ignore=NOT_PACKED), place / "dist")
     shutil.rmtree(place / "checkout")
-    subprocess.run([sys.executable, "-m", "pip", "download", "-q", "-d", place, f"{wheel}[s3]"], check=True)
+    download = [sys.executable, "-m", "pip", "download", "-q", "-d", place]
+    subprocess.run([*download, "--constraint", ROOT / "constraints.txt", f"{wheel}[s3]"], check=True)
     return place
 
 
