@@ -10,12 +10,13 @@ import socket
 import tomllib
 import zipfile
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final
 
 from deploy.apply.app_config import app_files
+from deploy.apply.state import FETCHED_WHEEL, keys_of, last_applied
 from deploy.machines.directory import OWN_NAMES, default_settings
 from deploy.machines.layout import Layout, Member, parse_hosts, parse_tls_names
 from deploy.machines.member_config import APP_CONFIG, check_shared, taken_ports
@@ -67,6 +68,8 @@ class ClusterFile:
     """What the file asks for. Its paths are relative to its own directory.
 
     Attributes:
+        directory: has the cluster's secrets.
+        text: the TOML.
         shared: the parameters of all members, with the defaults.
         named: the parameters that the file names.
         app_files: what `app-config` adds to /etc/grapevine, by host.
@@ -76,6 +79,8 @@ class ClusterFile:
     """
 
     path: Path
+    directory: Path
+    text: bytes = field(repr=False)
     layout: Layout
     members: Sequence[Member]
     shape: Shape
@@ -91,13 +96,9 @@ class ClusterFile:
     variables: Mapping[str, str]
 
     @property
-    def directory(self) -> Path:
-        return directory_of(self.path)
-
-    @property
     def wheel_version(self) -> str:
         """Empty without a wheel."""
-        return _version_of(self.wheel) if self.wheel else ""
+        return version_of(self.wheel) if self.wheel else ""
 
 
 def directory_of(path: Path) -> Path:
@@ -107,11 +108,25 @@ def directory_of(path: Path) -> Path:
     return path.with_suffix("")
 
 
-def read_cluster_file(path: Path) -> ClusterFile:
-    """Raises PlanError, with the file's name in each line, or OSError."""
-    directory_of(path)
+def read_cluster_file(path: Path, directory: Path | None = None) -> ClusterFile:
+    """Raises PlanError, with the file's name in each line, or OSError. `directory`: in place of its own."""
+    return _read(path, directory or directory_of(path), is_outline=False)
+
+
+def read_outline(path: Path) -> ClusterFile:
+    """The same without the keys that need other files, which a new workstation has yet to fetch."""
+    return _read(path, directory_of(path), is_outline=True)
+
+
+def _read(path: Path, directory: Path, *, is_outline: bool) -> ClusterFile:
     try:
-        return _understood(path, _checked(tomllib.loads(read_typed(path))))
+        typed = read_typed(path).encode(errors="surrogateescape")
+        keys = _checked(keys_of(typed))
+        if is_outline:
+            keys.pop("wheel", None)
+            if keys.pop("app-config", None):  # it has the port that the source is compared with
+                keys.pop("source", None)
+        return _understood(path, directory, typed, keys)
     except (PlanError, ConfigError, ShapeError, tomllib.TOMLDecodeError) as error:
         # The checks are shared with commands that have these keys as options.
         text = re.sub(r"(?m)^(--set .*?|configuration): ", "", str(error))
@@ -148,7 +163,7 @@ def _hint(key: str) -> str:
     return f"; did you mean {close[0]!r}?" if close else " (docs/reference/cluster-file.md)"
 
 
-def _understood(path: Path, keys: Mapping[str, Any]) -> ClusterFile:
+def _understood(path: Path, directory: Path, text: bytes, keys: Mapping[str, Any]) -> ClusterFile:
     def beside(key: str) -> Path | None:
         return path.parent / Path(keys[key]).expanduser() if key in keys else None
 
@@ -157,7 +172,7 @@ def _understood(path: Path, keys: Mapping[str, Any]) -> ClusterFile:
     addresses = _addresses(layout)
     members = layout.members(addresses)
 
-    for_apps = dict(_app_files(path.parent, keys.get("app-config", {}), members))
+    for_apps = dict(_app_files(path.parent, directory, keys.get("app-config", {}), members))
     members = [
         replace(each, has_app_config=each.host in for_apps and each.local_port > 0) for each in members
     ]
@@ -177,9 +192,9 @@ def _understood(path: Path, keys: Mapping[str, Any]) -> ClusterFile:
     variables = {"PYTHON": keys.get("python", ""), "SOCKET_OWNER": keys.get("socket-owner", "")}
     pattern = beside("wheel")
     return ClusterFile(
-        path, layout, members, shape, shared, frozenset(named.given), for_apps,
-        wheel=pattern and _newest_wheel(pattern), password_file=beside("password-file"), source=source,
-        source_ca_file=str(beside("source-cacert") or ""), source_host=source_host,
+        path, directory, text, layout, members, shape, shared, frozenset(named.given), for_apps,
+        wheel=pattern and _newest_wheel(pattern, directory), password_file=beside("password-file"),
+        source=source, source_ca_file=str(beside("source-cacert") or ""), source_host=source_host,
         ssh_user=keys.get("ssh-user", ""), variables=variables,
     )  # fmt: skip
 
@@ -240,7 +255,7 @@ def _addresses(layout: Layout) -> dict[str, str]:
 
 
 def _app_files(
-    folder: Path, table: Mapping[str, Any], members: Sequence[Member]
+    folder: Path, directory: Path, table: Mapping[str, Any], members: Sequence[Member]
 ) -> Iterator[tuple[str, dict[str, bytes]]]:
     for name, file in table.items():
         if not isinstance(file, str):
@@ -248,7 +263,19 @@ def _app_files(
         here = [each for each in members if each.host in parse_hosts([name])]
         if not any(each.local_port for each in here):
             raise PlanError(f"app-config is for an application's host: name {name} in app-hosts")
-        yield here[0].host, app_files(folder / file, taken_ports(here))
+
+        host, path = here[0].host, folder / file
+        applied = {} if path.exists() else _applied_app_files(directory, host, {name: file})
+        yield host, applied or app_files(path, taken_ports(here))
+
+
+def _applied_app_files(directory: Path, host: str, line: Mapping[str, str]) -> dict[str, bytes]:
+    """The copies from the last run, if that had the same line. A new workstation lacks the originals."""
+    applied = last_applied(directory)
+    if applied is None or not line.items() <= keys_of(applied.file).get("app-config", {}).items():
+        return {}
+    files = {each.name: each.read_bytes() for each in (directory / host).glob("etc/app[.-]*")}
+    return files if ("app.pem" in files) == ("app.key" in files) else {}
 
 
 def _settings(parameters: Mapping[str, Any]) -> Iterator[str]:
@@ -292,20 +319,24 @@ def _check_source_port(port: int, app_port: int, files: Mapping[str, bytes]) -> 
         )
 
 
-def _version_of(wheel: Path) -> str:
+def version_of(wheel: Path) -> str:
     return wheel.name.split("-")[1]
 
 
-def _newest_wheel(pattern: Path) -> Path:
-    def version_of(wheel: Path) -> tuple[int, ...]:
-        return numbers_of(_version_of(wheel))
+def _newest_wheel(pattern: Path, directory: Path) -> Path:
+    """The wheel that was fetched from the hosts counts too, unless the workstation has that version."""
+
+    def numbers(wheel: Path) -> tuple[int, ...]:
+        return numbers_of(version_of(wheel))
 
     found = [Path(each) for each in sorted(glob.glob(f"{glob.escape(str(pattern.parent))}/{pattern.name}"))]
     wheels = [each for each in found if each.match(WHEELS) and zipfile.is_zipfile(each)]
+    fetched = (each for each in (directory / FETCHED_WHEEL).glob(WHEELS) if each.match(pattern.name))
+    wheels += [each for each in fetched if numbers(each) not in map(numbers, wheels)]
     if not wheels:
         raise PlanError(f"wheel {pattern}: not a wheel of Grapevine; `make wheel` writes one into dist/")
 
-    newest, *others = (each for each in wheels if version_of(each) == max(map(version_of, wheels)))
+    newest, *others = (each for each in wheels if numbers(each) == max(map(numbers, wheels)))
     if others:
         raise PlanError(f"wheel {pattern} matches both {newest.name} and {others[0].name}: name one")
     return newest

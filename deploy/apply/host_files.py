@@ -130,11 +130,11 @@ def write_hosts(file: ClusterFile, directory: Path, password: str = "", *, renew
     if is_new:
         refuse_other_files(directory, file.layout.hosts)
     else:
-        check_secrets(directory)
+        check_secrets(directory, needs_ca_key=False)  # a fetched directory may lack it
     _keep_password(file, directory, password, is_new=is_new)
     notes = keep_secrets(directory, is_new=is_new, renew=renew)
 
-    wheel = f"{file.wheel.name} {_digest(file.wheel.read_bytes())}" if file.wheel else ""
+    wheel = f"{file.wheel.name} {short_digest(file.wheel.read_bytes())}" if file.wheel else ""
     for host in file.layout.hosts:
         folder = directory / host
         folder.mkdir(mode=0o700, exist_ok=True)
@@ -183,10 +183,10 @@ def _start_digest(member: Member, files: Mapping[str, bytes], wheel: str) -> str
         TEMPLATES[member.kind].read_bytes(),
         wheel.encode(),
     )
-    return _digest(b"\0".join(parts))
+    return short_digest(b"\0".join(parts))
 
 
-def _digest(content: bytes) -> str:
+def short_digest(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()[:DIGEST_CHARS]
 
 

@@ -2,6 +2,9 @@
 # The processes that this host has from the cluster of this directory.
 #   installed.sh                  prints `unit NAME STATE` for each. STATE is `stopped`, or the digest that it has started with
 #   installed.sh clear UNIT...    stops these for good, and deletes their data. The cluster's secrets go with the last one
+#   installed.sh stop UNIT...     stops these, also for the next boot. It fails if one has not ended in order
+#   installed.sh prune            deletes the installations that nothing uses
+#   installed.sh remove           deletes all processes without a last save, and then their unit files and installations
 #   installed.sh is-ours          fails unless the host has one of the cluster's gossip keys
 set -eu
 
@@ -11,11 +14,62 @@ if [ "${1:-}" = is-ours ]; then
     exit
 fi
 
-# Another cluster may have the host by now.
-sh "$0" is-ours || exit 0
-
 names() { grep -ls '^# Written by grapevine' /etc/grapevine/*.conf | sed -En 's|.*/((router-)?[0-9]+)\.conf|\1|p'; }
 unit_of() { case $1 in router-*) echo "grapevine-router@${1#router-}.service" ;; *) echo "grapevine@$1.service" ;; esac }
+
+# A process imports modules late, and the owner's own units may name an installation too.
+prune() {
+    for home in /opt/grapevine-[0-9]*-????????; do
+        echo "$home" | grep -qE -- '-[0-9a-f]{8}$' && [ "$(readlink /opt/grapevine)" != "$home" ] || continue
+        ! echo "$home/" | grep -qsrFf - /etc/systemd/system /proc/[0-9]*/cmdline /proc/[0-9]*/maps || continue
+        rm -f "$home/installed"
+        rm -rf "$home"
+    done
+}
+
+remove() {
+    for name in $(names); do
+        systemctl stop --no-block "$(unit_of "$name")"
+        systemctl kill --signal KILL "$(unit_of "$name")" 2>/dev/null || : # it does not run
+        sh "$0" clear "$(unit_of "$name")"
+    done
+
+    # The owner may run other servers from the same unit files.
+    if ! find /etc/systemd/system -name 'grapevine@?*.service' -o -name 'grapevine-router@?*.service' | grep -q . &&
+        ! ls /etc/grapevine/*.conf >/dev/null 2>&1; then
+        cd /etc/systemd/system
+        rm -f grapevine@.service grapevine-router@.service grapevine@.service.d/keys.conf
+        rm -f grapevine-router@.service.d/keys.conf grapevine-router@.service.d/applications.conf
+        systemctl daemon-reload
+    fi
+    case $(readlink /opt/grapevine) in
+        /opt/grapevine-[0-9]*-????????) grep -qsrF /opt/grapevine/ /etc/systemd/system || rm /opt/grapevine ;;
+    esac
+    prune
+    for folder in /etc/systemd/system/grapevine*@.service.d /etc/grapevine /var/lib/grapevine /var/lib/private/grapevine; do
+        [ ! -d "$folder" ] || rmdir --ignore-fail-on-non-empty "$folder"
+    done
+}
+
+# Another cluster may have the host by now. An interrupted removal may have deleted the key.
+sh "$0" is-ours || { [ "${1:-}" = remove ] && [ -z "$(names)" ]; } || exit 0
+
+case ${1:-} in
+    prune | remove)
+        "$1"
+        exit
+        ;;
+    stop)
+        shift
+        running=$(for unit; do [ "$(systemctl show --value --property MainPID "$unit")" = 0 ] || echo "$unit"; done)
+        systemctl disable --quiet --now "$@"
+        for unit in $running; do
+            [ "$(systemctl show --value --property Result "$unit")" = success ] ||
+                { echo "$unit has not ended in order: see journalctl -u $unit" >&2 && exit 1; }
+        done
+        exit
+        ;;
+esac
 
 for name in $(names); do
     unit=$(unit_of "$name")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from typing import Final
 
 import trio
 
@@ -19,7 +18,7 @@ from deploy.advice.parameter_checks import check_parameters, overridden
 from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.facts import Cluster, Fleet, Host, Process, Source, Unit
 from deploy.apply.host_files import HostFolder, is_node, port_of
-from deploy.apply.ssh import Ssh, Unreachable, lines_after
+from deploy.apply.ssh import SSH_AT_ONCE, Ssh, Unreachable, lines_after
 from deploy.following.side import Layout, Side, survey
 from deploy.following.switch_checks import is_fenced, is_held
 from deploy.local.stopping import finds_data_again, is_last_copy
@@ -33,8 +32,6 @@ from node.config.config import Config
 from node.config.redis_conf import BY_ANY_NAME
 from node.config.retired import PREFIX_DATABASES, decides_keys
 from node.version import GRAPEVINE_VERSION, numbers_of
-
-SSH_AT_ONCE: Final = 8  # an sshd that is a jump host drops connections above 10
 
 
 async def look(

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import fcntl
-import os
 import shutil
 import tempfile
 from collections.abc import Iterator, Set
-from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -25,6 +22,8 @@ from deploy.apply.cluster_file import WHEELS, ClusterFile
 from deploy.apply.conversion import drop_options
 from deploy.apply.facts import Fleet, Goal
 from deploy.apply.host_files import host_folders, write_hosts, write_targets
+from deploy.apply.hosts import Hosts
+from deploy.apply.installations import prune
 from deploy.apply.look import look
 from deploy.apply.planner import Plan, make_plan
 from deploy.apply.runner import Runner
@@ -41,6 +40,8 @@ from node.config.config import Config
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
 
+DRIFT: Final = 3  # the exit status of a dry run that finds steps
+
 
 @dataclass(frozen=True, slots=True)
 class ApplyOptions:
@@ -53,40 +54,48 @@ class ApplyOptions:
 
 
 class Apply:
-    """The methods raise Failed or OSError."""
+    """The methods raise Failed or OSError. `proposed`: the first plan, once it has been shown."""
 
-    def __init__(self, file: ClusterFile, options: ApplyOptions, reporter: InteractiveReporter) -> None:
+    def __init__(
+        self, file: ClusterFile, hosts: Hosts, options: ApplyOptions, reporter: InteractiveReporter
+    ) -> None:
+        self.proposed = Plan()
         self._file = file
+        self._hosts = hosts
         self._options = options
         self._reporter = reporter
         self._goal = Goal(file.members, file.shape, file.source_host, options.switch)
 
     def run(self) -> int:
-        """Returns 0 when the hosts match the file, or after a dry run."""
-        with _alone(self._file.path):
-            fleet, plan = self._propose()
-            if self._options.dry_run:
-                return 0
+        """Returns 0 when the hosts match the file."""
+        fleet, plan = self._propose()
+        self.proposed = plan
+        if self._options.dry_run:
+            return DRIFT if plan.steps else 0
+        if not self._is_agreed(fleet, plan):
+            return 1
+
+        self._reporter.begin_changes()
+        drop_options(self._file.directory)
+        for note in self._write(self._file.directory):
+            if not note.startswith("warning"):
+                self._reporter.note(note)
+
+        is_new = fleet.cluster is None
+        taken: set[Step] = set()
+        while plan.steps:
+            if status := self._carry_out(fleet, plan):
+                return status
+            taken.update(plan.steps)
+            fleet, plan = self._look_again(taken)
             if not self._is_agreed(fleet, plan):
                 return 1
 
-            self._reporter.begin_changes()
-            drop_options(self._file.directory)
-            for note in self._write(self._file.directory):
-                if not note.startswith("warning"):
-                    self._reporter.note(note)
-
-            is_new = fleet.cluster is None
-            taken: set[Step] = set()
-            while plan.steps:
-                if status := self._carry_out(fleet, plan):
-                    return status
-                taken.update(plan.steps)
-                fleet, plan = self._look_again(taken)
-                if not self._is_agreed(fleet, plan):
-                    return 1
-            self._conclude(plan, is_new=is_new)
-            return 0
+        self._hosts.publish()
+        if taken:
+            trio.run(prune, self._file, self._hosts.sessions, self._reporter)
+        self._conclude(plan, is_new=is_new)
+        return 0
 
     def _is_agreed(self, fleet: Fleet, plan: Plan) -> bool:
         clears = any(isinstance(each, Clear) for each in plan.steps)
@@ -193,6 +202,7 @@ class Apply:
             for number, step in enumerate(plan.steps, start=1):
                 if stop.is_set():
                     return 130
+                await trio.to_thread.run_sync(self._hosts.publish)  # the last step may have changed a file
                 reporter.quiet()
                 reporter.note(f"step {number} of {len(plan.steps)}: {step}")
                 if status := await runner.take(step):
@@ -221,22 +231,6 @@ def _existing_access(directory: Path) -> Access:
     access = access_in(directory)
     assert access is not None
     return access
-
-
-@contextmanager
-def _alone(path: Path) -> Iterator[None]:
-    """Keeps a second run away. The lock is on the file's folder, because editors replace a file."""
-    descriptor = os.open(path.parent, os.O_RDONLY)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise Failed(
-                f"another grapevine apply is at work in the folder of {path}: wait for its end"
-            ) from None
-        yield
-    finally:
-        os.close(descriptor)
 
 
 def _hints_for_clients(file: ClusterFile) -> Iterator[str]:

@@ -24,6 +24,7 @@ from deploy.local.spawn import describe_exit
 # Without BatchMode, the questions of several hosts would meet in one terminal.
 OPTIONS: Final = ("BatchMode=yes", "ConnectTimeout=10", "ServerAliveInterval=5", "ServerAliveCountMax=6")
 SSH_FAILED: Final = 255
+SSH_AT_ONCE: Final = 8  # an sshd that is a jump host drops connections above 10
 _IS_OFF: Final = re.compile("timed out|No route to host|Host is down|Network is unreachable")
 # With ProxyJump, ssh ends with one of these, and has given the reason before.
 _AFTER_JUMP: Final = re.compile("stdio forwarding failed|kex_exchange_identification|closed by UNKNOWN")

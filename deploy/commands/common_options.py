@@ -45,7 +45,7 @@ def add_common_options(parser: Parser) -> None:
     """Gives each command the common options that it lacks."""
     parser.set_defaults(
         dry_run=False, yes=False, password=None, cluster_directory=None, cluster_file=None,
-        skips_cluster_here=False, is_address_from_file=False,
+        skips_cluster_here=False, is_address_from_file=False, is_file_implied=False,
     )  # fmt: skip
 
     for name, each in command_parsers(parser):

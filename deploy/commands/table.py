@@ -31,7 +31,7 @@ GROUPS: Final = {
         Command("up", "start and supervise a cluster on this machine", "deploy.commands.up", changes=True),
         Command(
             "down",
-            "stop a local cluster gracefully; its directory is kept",
+            "stop a cluster gracefully; its data is kept",
             "deploy.commands.down",
             talks=True,
             manages_processes=True,

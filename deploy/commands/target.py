@@ -117,6 +117,7 @@ def take_from_file(options: argparse.Namespace) -> None:
         if is_elsewhere or not (CLUSTER_FILE.exists() and directory_of(CLUSTER_FILE).exists()):
             return
         options.cluster_file = CLUSTER_FILE
+        options.is_file_implied = True
     elif options.cluster_directory:
         raise BadOptions("--file and --dir name two clusters: give one", 2)
 
@@ -149,7 +150,8 @@ def _access_of(path: Path) -> Access:
     directory = directory_of(path)
     if (access := access_in(directory)) is None:
         raise BadOptions(
-            f"{directory} has no cluster's secrets: restore it, or first run grapevine apply {path}"
+            f"{directory} has no cluster's secrets: first run grapevine apply {path}, with --fetch if"
+            " the cluster exists"
         )
     return access
 

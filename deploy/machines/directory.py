@@ -1,7 +1,7 @@
 """What the directories of `grapevine apply` and `setup` share: secrets, defaults and members' files.
 
 DIR/password, member-password   made once
-DIR/tls/                        made once; ca.key never leaves this directory
+DIR/tls/                        made once; no member can read ca.key
 DIR/environment                 optional: the nodes' environment variables
 """
 
@@ -64,10 +64,11 @@ def refuse_other_files(directory: Path, expected: Collection[str]) -> None:
             raise PlanError(f"{directory} has other files, such as {each.name}: choose another name")
 
 
-def check_secrets(directory: Path) -> None:
+def check_secrets(directory: Path, *, needs_ca_key: bool = True) -> None:
     """Refuses to run if a secret is missing. A new one would lock machines out of the running cluster."""
     keys = tls_directory(directory)
-    for file in (password_file(directory), ca_file(directory), keys / "ca.key", keys / GOSSIP_KEYS):
+    ca_key = [keys / "ca.key"] if needs_ca_key else []
+    for file in (password_file(directory), ca_file(directory), *ca_key, keys / GOSSIP_KEYS):
         if not file.exists() or not read_typed(file).strip():
             raise PlanError(
                 f"{file} is missing or empty: restore it, or choose another name for a new cluster"

@@ -97,7 +97,7 @@ def test_from_one_redis_to_a_larger_cluster(site):
     station.describe(cluster_file("three-machines", "Copy"))
 
     with applications(station) as check:
-        assert "1. provision 10.0.0.1" in station.run(f"{APPLY} --dry-run")
+        assert "1. provision 10.0.0.1" in station.run(f"{APPLY} --dry-run || [ $? = 3 ]")
         assert not (station.home / "cluster").exists()
         station.run(*blocks("three-machines", "Copy"))
         station.run(*blocks("three-machines", "Switch", {"--switch": "--switch --yes"}))
@@ -257,6 +257,9 @@ def test_what_cannot_work_is_refused_before_any_change(site):
     station.run("grapevine config set timeout 5")
     assert "grapevine config reset --file cluster.toml timeout" in refusal()
     station.run("grapevine config reset timeout; mv cluster lost")
+    assert "--fetch" in refusal(shards=2)
+    for each in THREE:  # as under 0.13
+        station.run(f"ssh {each} rm -r /var/lib/grapevine-apply")
     assert "belongs to another cluster" in refusal()
     station.run("mv lost cluster")
     assert is_settled(station)

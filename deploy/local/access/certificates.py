@@ -141,6 +141,9 @@ def _read_authority(directory: Path) -> tuple[x509.Certificate, Signer]:
     try:
         ca = x509.load_pem_x509_certificate((files / "ca.crt").read_bytes())
         ca_key = serialization.load_pem_private_key((files / "ca.key").read_bytes(), None)
+    except FileNotFoundError as error:
+        text = "a new certificate needs the CA and its key. Copy this file from where the CA was made"
+        raise FileNotFoundError(errno.ENOENT, text, error.filename) from None
     except ValueError, TypeError:  # not PEM, or a key with a passphrase
         ca_key = None
     if not isinstance(ca_key, Signer) or ca_key.public_key() != ca.public_key():

@@ -154,13 +154,10 @@ def test_the_file_and_the_password_may_come_from_any_editor(encoding):
         ({"router-port": 17001}, "collides"),
         ({"port": 6401, "routers": 2}, ": routers 2: they need the ports"),
         ({"app-port": 6000}, "name one in app-hosts"),
-        ({"wheel": "absent.whl"}, "not a wheel"),
         ({"tls-names": ["cache:6378"]}, "without a port"),
         ({"source": "10.0.0.4:6379"}, "source: write it as"),
         ({"source": "redis://127.0.0.1"}, "the machines cannot reach"),
         ({"source": "redis://10.0.0.4:6390", "app-hosts": ["10.0.0.4"]}, "add app-port = 6390"),
-        ({"password-file": "absent"}, "No such file"),
-        ({"app-config": {"10.0.0.1": "redis.conf"}}, "name 10.0.0.1 in app-hosts"),
         ({"app-hosts": ["10.0.0.4"], "parameters": {"router-proxy-port": 0}}, "needs a proxy"),
         ({"parameters": {"maxmemroy": "1gb"}}, "cluster.toml: there is no parameter 'maxmemroy'"),
         ({"parameters": {"maxmemory": "2Gi"}}, "write 2gb"),
@@ -177,6 +174,20 @@ def test_a_wrong_file_changes_nothing(capsys, keys, reason):
     FILE.write_text(as_toml(BASE | keys))
     assert main(["apply"]) == 1
     assert reason in capsys.readouterr().err
+    assert list(Path().iterdir()) == [FILE]
+
+
+@pytest.mark.parametrize(
+    ("keys", "reason"),
+    [
+        ({"wheel": "absent.whl"}, "not a wheel"),
+        ({"password_file": "absent"}, "No such file"),
+        ({"app_config": {"10.0.0.1": "redis.conf"}}, "name 10.0.0.1 in app-hosts"),
+    ],
+)
+def test_a_missing_input_that_the_hosts_have_not_supplied_changes_nothing(keys, reason):
+    with pytest.raises((PlanError, OSError), match=reason):
+        write(**keys)
     assert list(Path().iterdir()) == [FILE]
 
 

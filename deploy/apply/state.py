@@ -1,0 +1,157 @@
+"""What the hosts keep of a cluster for its workstations, and which host gets which part.
+
+    every host                        the generation, and who has applied it when
+    the machines                      also the file, and the directory without its private keys
+    those that serve no application   also the generated keys: the CA's, and those of the hosts' certificates
+
+A key that the user has brought is in no state: it may vouch for more than this cluster.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import tomllib
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path, PurePosixPath
+from typing import Any, Final
+
+import msgspec
+
+from client.errors import Failed
+from deploy.apply.generations import Generation
+from deploy.local.access.certificates import is_foreign
+from deploy.machines.directory import GOSSIP_KEYS, OWN_NAMES
+from deploy.machines.layout import Layout
+from node.config.config_file import replace_file
+from node.config.redis_conf import BY_ANY_NAME
+
+FORMAT: Final = 1
+APPLIED_FILE: Final = ".applied.json"
+FETCHED_WHEEL: Final = ".wheel"
+CA_KEY: Final = "tls/ca.key"
+KEY_NAMES: Final = {"ca.crt": "ca.key", "node.crt": "node.key", "app.pem": "app.key"}  # by certificate
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """The directory notes the one that it has last applied or fetched, without `files` and `keys`.
+
+    Attributes:
+        author: who has applied it, and when.
+        file: the TOML.
+        files, keys: by their paths in the directory.
+    """
+
+    generation: Generation
+    author: str
+    file: bytes = field(default=b"", repr=False)
+    files: dict[str, bytes] = field(default_factory=dict, repr=False)
+    keys: dict[str, bytes] = field(default_factory=dict, repr=False)
+    format: int = FORMAT
+
+    def part_for(self, host: str, layout: Layout) -> State:
+        if host not in layout.zones:
+            return State(self.generation, self.author)
+        return replace(self, keys={}) if host in layout.app_hosts else self
+
+
+@dataclass(frozen=True, slots=True)
+class _Numbered:
+    format: int
+
+
+def decode(content: bytes, where: str) -> State:
+    """Raises Failed."""
+    try:
+        if msgspec.json.decode(content, type=_Numbered).format != FORMAT:
+            raise Failed(f"{where} is of a newer Grapevine: upgrade this one")
+        state = msgspec.json.decode(content, type=State)
+        keys_of(state.file)
+    except (msgspec.DecodeError, tomllib.TOMLDecodeError) as error:
+        raise Failed(f"{where} is damaged ({error}): delete it, and run this again") from None
+
+    for path in map(PurePosixPath, (*state.files, *state.keys)):
+        if path.is_absolute() or ".." in path.parts:
+            raise Failed(f"{where} names {path}, which is outside of a cluster's directory: delete it")
+    return state
+
+
+def encode(state: State) -> bytes:
+    return msgspec.json.encode(state)
+
+
+def last_applied(directory: Path) -> State | None:
+    """None before the first run, and in a directory of 0.13. Raises Failed or OSError."""
+    path = directory / APPLIED_FILE
+    return decode(path.read_bytes(), str(path)) if path.exists() else None
+
+
+def note_applied(directory: Path, state: State) -> None:
+    replace_file(directory / APPLIED_FILE, encode(replace(state, files={}, keys={})))
+
+
+def shared_files(directory: Path) -> dict[str, bytes]:
+    """What all workstations must have alike. The folders keep the order of their age, for `access_in`."""
+    paths = [directory / name for name in (*sorted(OWN_NAMES), "tls/ca.crt", f"tls/{GOSSIP_KEYS}")]
+    for units in sorted(directory.glob("*/units"), key=lambda each: each.stat().st_mtime_ns):
+        etc = sorted(each for each in units.parent.glob("etc/*") if each.suffix not in (".key", ".new"))
+        paths += [*etc, units.with_name("address"), units.with_name("wheel"), units]
+    return {str(each.relative_to(directory)): each.read_bytes() for each in paths if each.is_file()}
+
+
+def certificates_in(files: Mapping[str, bytes]) -> Iterator[tuple[str, str]]:
+    """The path of each certificate that has a key in the directory, and the path of that key."""
+    for path in map(PurePosixPath, files):
+        if path.name in KEY_NAMES and (path.name == "ca.crt") == (path.parent.name == "tls"):
+            yield str(path), str(path.with_name(KEY_NAMES[path.name]))
+
+
+def generated_keys(directory: Path, files: Mapping[str, bytes]) -> dict[str, bytes]:
+    return {
+        key: (directory / key).read_bytes()
+        for certificate, key in certificates_in(files)
+        if (directory / key).exists() and not is_foreign(directory / certificate)
+    }
+
+
+def keys_of(file: bytes) -> dict[str, Any]:
+    return tomllib.loads(file.decode(errors="surrogateescape"))
+
+
+def digest_of(file: bytes, files: Mapping[str, bytes]) -> str:
+    """Comments and the order of lines do not count. The certificates stand for their keys."""
+    digests = {name: hashlib.sha256(content).hexdigest() for name, content in files.items()}
+    return hashlib.sha256(json.dumps([keys_of(file), digests], sort_keys=True).encode()).hexdigest()
+
+
+def file_differences(here: bytes, there: bytes) -> list[str]:
+    """A line for each key that two cluster files differ in. It shows no password."""
+    ours, theirs = _flat(keys_of(here)), _flat(keys_of(there))
+
+    def described(name: str) -> str:
+        parameter = BY_ANY_NAME.get(name.lower())
+        if name in ("user", "source") or (parameter is not None and parameter.secret):
+            return f"{name} differs"
+        mine, applied = (json.dumps(each[name]) if name in each else "not set" for each in (ours, theirs))
+        return f"{name}: {mine} here, {applied} on the hosts"
+
+    return [described(name) for name in {**theirs, **ours} if ours.get(name) != theirs.get(name)]
+
+
+def _flat(keys: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in keys.items() if name != "parameters"} | keys.get("parameters", {})
+
+
+def directory_differences(here: Mapping[str, bytes], there: Mapping[str, bytes]) -> list[str]:
+    """Names what differs in two directories, apart from the files that follow from the cluster's file."""
+    names: set[str] = set()
+    for path in (PurePosixPath(name) for name in {*here, *there} if here.get(name) != there.get(name)):
+        if path.name == "wheel":
+            names.add("the wheel")
+        elif path.suffix in (".crt", ".pem"):
+            names.add("certificates")
+        elif path.parent.name in ("", "tls"):
+            names.add(str(path))
+    return [f"the directory differs in {', '.join(sorted(names))}"] if names else []
