@@ -31,6 +31,12 @@ async def set_at_process(address: Address, pairs: Collection[tuple[str, str]]) -
         raise Refused(f"{address}: {reply.text}")
 
 
+async def reload_at(address: Address, names: Collection[str]) -> None:
+    """Has a member take these parameters from its file. Raises Refused."""
+    if isinstance(reply := await _ask(address, "GRAPEVINE", "CONFIG", "RELOAD", *names), ErrorReply):
+        raise Refused(f"{address}: {reply.text}")
+
+
 def has_settings(view: NodeView | str) -> bool:
     """Whether a member answers, and can take settings from its cluster."""
     return isinstance(view, NodeView) and "grapevine_settings_revision" in view.info

@@ -109,9 +109,13 @@ class Keyring:
         """The inverse of `parse`."""
         return "".join("none\n" if key is None else f"{key.hex()}\n" for key in self.keys)
 
+    @property
+    def ids(self) -> tuple[str, ...]:
+        """The keys' public ids, the sealing one first."""
+        return tuple("none" if key is None else key_id(key).hex() for key in self.keys)
+
     def __str__(self) -> str:
-        """For the log: the keys' ids, the sealing one first."""
-        return ", ".join("none" if key is None else key_id(key).hex() for key in self.keys)
+        return ", ".join(self.ids)
 
 
 PLAIN: Final = Keyring()

@@ -100,6 +100,8 @@ async def check_parameters(
 ) -> list[Finding]:
     """A finding for each harm. Members that cannot be asked count for nothing.
 
+    One that `blocks` would lock this very command out.
+
     Args:
         values: as CONFIG GET shows them; None for a reset to each member's configuration.
         replicas: of each shard after the change; None if that stays.
@@ -109,6 +111,7 @@ async def check_parameters(
     views = [each for each in members.values() if isinstance(each, NodeView)]
     found: dict[str, list[str]] = {}
     lost_keys: list[float] = []
+    lockouts: set[str] = set()
 
     async def ask(view: NodeView) -> None:
         with suppress(Failed):
@@ -118,14 +121,14 @@ async def check_parameters(
             if now.keys() < set(RELEVANT):  # another kind of server
                 return
             host = await _own_host(view.address, {each.address.host for each in views})
-            before = _troubles(view, now, view.replicas_online, host, len(views))
-            after = _troubles(
-                view, then, view.replicas_online if replicas is None else replicas, host, len(views)
-            )
+            before = [*_troubles(view, now, view.replicas_online, len(views)), *_lockouts(now, host)]
+            after = _troubles(view, then, view.replicas_online if replicas is None else replicas, len(views))
+            own = _lockouts(then, host)
             turns_protected = now["protected-mode"] != then["protected-mode"] == "yes"
             if host and turns_protected and await _needs_no_password(view.address):
-                after.append("will lock you out: protected-mode admits other machines only with a password")
-            for text in after:
+                own.append("will lock you out: protected-mode admits other machines only with a password")
+            lockouts.update(own)
+            for text in (*after, *own):
                 if text not in before:
                     found.setdefault(text, []).append(str(view.address))
             if (keys := _evicted_keys(view, then)) > _evicted_keys(view, now):
@@ -141,7 +144,10 @@ async def check_parameters(
         share = sum(lost_keys) / sum(each.keys for each in views if each.role == "primary")
         keys = f"{sum(lost_keys):,.0f} keys, {percent(share)} of all"
         findings.append(Finding(f"{some(sorted(evicting))} will evict about {keys}", destroys=True))
-    return findings + [Finding(f"{some(sorted(where))} {text}") for text, where in sorted(found.items())]
+    return findings + [
+        Finding(f"{some(sorted(where))} {text}", blocks=text in lockouts)
+        for text, where in sorted(found.items())
+    ]
 
 
 def _excess(view: NodeView, values: Mapping[str, str]) -> float:
@@ -179,17 +185,20 @@ def _data_troubles(view: NodeView, values: Mapping[str, str], replicas: int) -> 
     return found
 
 
-def _troubles(
-    view: NodeView, values: Mapping[str, str], replicas: int, host: str, member_count: int
-) -> list[str]:
-    """What is wrong at a member with these parameters. `host`: from `_own_host`."""
+def _lockouts(values: Mapping[str, str], host: str) -> list[str]:
+    """`host`: from `_own_host`."""
+    networks = [read_network(each) for each in values["client-allow"].split()]
+    if host and networks and not any(ip_address(host) in each for each in networks):
+        return [f"will lock you out: client-allow lacks {host}"]
+    return []
+
+
+def _troubles(view: NodeView, values: Mapping[str, str], replicas: int, member_count: int) -> list[str]:
+    """What is wrong at a member with these parameters."""
     found = _data_troubles(view, values, replicas)
     reserved = int(values["maxclients-reserved"]) if values.get("priority-subnets") else 0
     if int(values["maxclients"]) - reserved <= view.clients + view.replicas_online + member_count:
         found.append("will have no room for new connections: only members and administrators will get in")
-    networks = [read_network(each) for each in values["client-allow"].split()]
-    if host and networks and not any(ip_address(host) in each for each in networks):
-        found.append(f"will lock you out: client-allow lacks {host}")
     if present_tls() is not None and values["tls-auth-clients"] == "yes":
         found.append(
             "will lock out every client without a certificate, also commands without --cert or --dir"

@@ -3,23 +3,67 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
+from typing import Final
 
 from client.inspection.finding import Finding
 from client.topology import Address
 from deploy.machines.layout import Member
 from gossip.shape import Shape
 
+# The names of changes that are no parameters. provision.sh prints the second.
+GOSSIP_KEYS: Final = "gossip keys"
+CERTIFICATES: Final = "certificates"
+
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """What the file and the options ask for. `source_host`: the application's host of the source, or ''."""
+    """What the file and the options ask for.
+
+    Attributes:
+        source_host: the application's host of the source, or ''.
+        resets: the cluster's settings and users give way to the file.
+        rotates: a secret changes, which no host may miss.
+    """
 
     members: Sequence[Member]
     shape: Shape
     source_host: str = ""
     switches: bool = False
+    resets: bool = False
+    rotates: bool = False
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Change:
+    """A value that a member has, and the one that it gets. Both are empty for a secret.
+
+    Attributes:
+        needs_room: it harms less, or not at all, once the cluster has more shards or replicas.
+        relieves: it is the opposite of such a change, and may end a refusal of writes.
+    """
+
+    name: str
+    before: str = ""
+    after: str = ""
+    needs_room: bool = False
+    relieves: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class UserChange:
+    """
+    Attributes:
+        text: what happens to the user, without a secret.
+        is_override: an ACL command has made the difference, and no edit of the file.
+        command: the arguments of ACL.
+    """
+
+    name: str
+    text: str
+    is_override: bool = False
+    command: tuple[str, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,8 +71,10 @@ class Unit:
     """A process that a host has installed.
 
     Attributes:
-        is_stale: it runs with other files than the goal's.
+        is_stale: it needs a restart to have the goal's files.
         is_removed: it tells that the cluster has forgotten it.
+        changes: by that restart, or else by a reload. A node that leaves has only those that relieve it.
+        keys: the ids of its gossip keys, if it tells them. The first one encrypts.
     """
 
     name: str
@@ -38,6 +84,8 @@ class Unit:
     answers: bool = True
     is_stale: bool = False
     is_removed: bool = False
+    changes: tuple[Change, ...] = ()
+    keys: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +96,7 @@ class Host:
         obstacle: why it cannot be provisioned.
         is_off: that is because it does not answer.
         differences: what provisioning would change.
+        lines: of the file that its first router has now.
     """
 
     address: str
@@ -55,6 +104,7 @@ class Host:
     is_off: bool = False
     differences: Sequence[str] = ()
     units: Sequence[Unit] = ()
+    lines: Sequence[str] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +150,10 @@ class Fleet:
         source_silence: why it is SILENT or LOCKED.
         source_is_empty: it has told that it has no keys.
         obstacles: further reasons to change nothing.
-        harms: what the new parameters would do to the running cluster.
+        harms: what the new parameters and the new shape would do to the cluster.
+        keys: the ids of the gossip keys that the members are to have.
+        settings: those of the cluster that override a parameter of the file.
+        users: those that differ from the file.
     """
 
     hosts: Mapping[str, Host]
@@ -110,3 +163,13 @@ class Fleet:
     source_is_empty: bool = False
     obstacles: Sequence[str] = ()
     harms: Sequence[Finding] = ()
+    keys: tuple[str, ...] = ()
+    settings: Sequence[Change] = ()
+    users: Sequence[UserChange] = ()
+
+    def grows_first(self, shape: Shape) -> bool:
+        """Whether the changes that need room can wait for this shape. A restart would bring them along."""
+        present = self.cluster and self.cluster.shape
+        if not present or any(each.is_stale for host in self.hosts.values() for each in host.units):
+            return False
+        return present != shape and present.shards <= shape.shards and present.replicas <= shape.replicas

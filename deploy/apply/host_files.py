@@ -20,6 +20,8 @@ from typing import Final
 
 from client.topology import Address
 from deploy.apply.cluster_file import WHEELS, ClusterFile
+from deploy.apply.parameter_drift import can_reload, start_lines
+from deploy.apply.rotation import old_password_line
 from deploy.local.access.password import password_file, read_password
 from deploy.machines.certificates import certify_machine
 from deploy.machines.directory import (
@@ -40,8 +42,6 @@ DEPLOY: Final = Path(__file__).parents[1]
 TEMPLATES: Final = {"node": DEPLOY / "grapevine@.service", "router": DEPLOY / "grapevine-router@.service"}
 DIGEST_CHARS: Final = 16
 _DESCRIPTIONS: Final = ("address", "units", "wheel")
-# A member reads `join` only while it knows no cluster, so a new machine restarts no other one.
-_WITHOUT_EFFECT: Final = re.compile(rb"(?m)^(#|join ).*\n")
 _OF_LISTENERS: Final = re.compile(
     rb"(?m)^(?:(?:[a-z-]+-)?port|router-local-config|unixsocket(?:group)?) .*\n"
 )
@@ -144,6 +144,8 @@ def write_hosts(file: ClusterFile, directory: Path, password: str = "", *, renew
         here = [each for each in file.members if each.host == host]
         address = here[0].address.host
         files = {**files_of(directory, host, file.members, file.shared), **file.app_files.get(host, {})}
+        for each in here:
+            files[each.config_name] += old_password_line(directory)
         write_files(folder / "etc", files)
         notes += certify_machine(
             directory, folder / "etc", [address, *file.layout.tls_names, host], renew=renew
@@ -165,9 +167,8 @@ def _keep_password(file: ClusterFile, directory: Path, otherwise: str, *, is_new
 
     if given and given != kept and not is_new:
         raise PlanError(
-            f"password-file is for the first run, and the cluster has another password in"
-            f" {password_file(directory)}: delete that line. To change the password, see"
-            " docs/operate/security.md"
+            f"password-file is for the first run, and the cluster's password is in"
+            f" {password_file(directory)}: delete that line. --rotate password then changes the password"
         )
     if is_new and (password := given or kept or otherwise):
         directory.mkdir(mode=0o700, exist_ok=True)
@@ -175,10 +176,12 @@ def _keep_password(file: ClusterFile, directory: Path, otherwise: str, *, is_new
 
 
 def _start_digest(member: Member, files: Mapping[str, bytes], wheel: str) -> str:
-    """Certificates and gossip keys are left out: a running process reloads them."""
+    """What a running process can reload is left out: certificates, gossip keys, users and most parameters."""
+    text = files[member.config_name]
     also = ENVIRONMENT_FILE if member.kind == "node" else APP_CONFIG
     parts = (
-        _WITHOUT_EFFECT.sub(b"", files[member.config_name]),
+        start_lines(text),
+        b"" if can_reload(text) else files[GOSSIP_KEYS],
         files.get(also, b""),
         TEMPLATES[member.kind].read_bytes(),
         wheel.encode(),

@@ -1,6 +1,7 @@
 #!/bin/sh
 # The processes that this host has from the cluster of this directory.
-#   installed.sh                  prints `unit NAME STATE` for each. STATE is `stopped`, or the digest that it has started with
+#   installed.sh                  prints `unit NAME STATE` for each. STATE is `stopped`, or the digest that it has started with.
+#                                 Then `line LINE` for those of a router's file
 #   installed.sh clear UNIT...    stops these for good, and deletes their data. The cluster's secrets go with the last one
 #   installed.sh stop UNIT...     stops these, also for the next boot. It fails if one has not ended in order
 #   installed.sh prune            deletes the installations that nothing uses
@@ -88,6 +89,10 @@ for name in $(names); do
         rm -f "/etc/grapevine/$name.digest" "/etc/grapevine/$name.conf"
     fi
 done
+
+if [ $# = 0 ]; then
+    for name in $(names | grep -m 1 router); do sed '/^masterauth /d; s/^/line /' "/etc/grapevine/$name.conf"; done
+fi
 
 if [ $# != 0 ] && [ -z "$(names)" ]; then
     cd /etc/grapevine

@@ -2,35 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 
 import trio
 
 from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.app_hosts import app_routers
 from client.inspection.discovery import BUSY_TIMEOUT_MS, discover
-from client.inspection.finding import Finding
 from client.inspection.health import majority_trouble
 from client.inspection.node_view import NodeView, Views, observe_all
+from client.settings import settings_at
 from client.topology import Address
-from deploy.advice.parameter_checks import check_parameters, overridden
 from deploy.apply.cluster_file import ClusterFile
-from deploy.apply.facts import Cluster, Fleet, Host, Process, Source, Unit
+from deploy.apply.comparison import Comparison, keys_of, lines_of
+from deploy.apply.facts import Change, Cluster, Fleet, Host, Process, Source, Unit
+from deploy.apply.harms import harms_by_files, harms_to_members
 from deploy.apply.host_files import HostFolder, is_node, port_of
+from deploy.apply.rotation import gossip_keys
 from deploy.apply.ssh import SSH_AT_ONCE, Ssh, Unreachable, lines_after
+from deploy.apply.user_drift import FileUsers
 from deploy.following.side import Layout, Side, survey
 from deploy.following.switch_checks import is_fenced, is_held
 from deploy.local.stopping import finds_data_again, is_last_copy
 from deploy.machines.survey import LOST, ROUTERS_DOWN, listed_members
 from deploy.operations.rolling import is_loading
-from deploy.spec.settings import SharedSettings
 from gossip.releases import release_conflict
 from gossip.shape import Shape
-from node.config.cluster_parameters import why_not_shared
-from node.config.config import Config
+from node.config.config import Config, ConfigError
 from node.config.redis_conf import BY_ANY_NAME
 from node.config.retired import PREFIX_DATABASES, decides_keys
+from node.databases import SETTING
 from node.version import GRAPEVINE_VERSION, numbers_of
 
 
@@ -53,21 +57,62 @@ async def look(
     )
     hosts = {name: _with_answers(host, seen) for name, host in hosts.items()}
 
-    obstacles = [*_release_conflicts(file, seen)][:1]
+    directory = folders[file.members[0].host].path.parent
+    fleet = Fleet(hosts, obstacles=[*_release_conflicts(file, seen)][:1], keys=gossip_keys(directory).ids)
+    installed = _installed(hosts) or before
+
     views = (
         each for each in seen.values() if isinstance(each, NodeView) and each.ranges and not each.removed
     )
     if asked := min(views, key=lambda each: (not each.serving, each.role == "router"), default=None):
-        obstacles += [*await _overrides(file, asked.address), *_hidden_keys(file, before)]
-        cluster = await _cluster_at(asked, file.shared)
-        fleet = Fleet(hosts, cluster, obstacles=obstacles, harms=await _harms(before, after, seen))
+        earlier = [each.lines for each in hosts.values() if each.lines] + (
+            [lines_of(before)] if before else []
+        )
+        fleet = await _with_members(fleet, file, directory, asked, FileUsers.parse(lines_of(after)), earlier)
     else:
-        obstacles += [*_locked_out(hosts, seen)][:1]
-        if not all(isinstance(each, NodeView) for each in seen.values()):  # a stopped cluster has its keys
-            obstacles += _hidden_keys(file, before)
-        fleet = Fleet(hosts, obstacles=obstacles)
+        fleet = replace(fleet, obstacles=[*fleet.obstacles, *[*_locked_out(hosts, seen)][:1]])
 
+    is_stopped = asked is None and not all(isinstance(each, NodeView) for each in seen.values())
+    if installed and (asked or is_stopped):  # a stopped cluster has its keys
+        settings = await settings_at(asked.address) if asked else {}
+        obstacles = [*fleet.obstacles, *_hidden_keys(file, installed, settings)]
+        harms = [*fleet.harms, *harms_by_files(installed, after, is_stopped=is_stopped)]
+        fleet = replace(fleet, obstacles=obstacles, harms=harms)
     return fleet if source is None else await _with_source(fleet, source), notes
+
+
+async def _with_members(
+    fleet: Fleet,
+    file: ClusterFile,
+    directory: Path,
+    asked: NodeView,
+    users: FileUsers,
+    earlier: Sequence[Sequence[str]],
+) -> Fleet:
+    """Adds the cluster, and how its members differ from the file. `earlier`: see `Comparison.users`."""
+    _, seen = await discover(asked.address)
+    settings = await settings_at(asked.address)
+    comparison = Comparison(file, directory, seen, settings, fleet.keys, users)
+    fleet = replace(
+        fleet,
+        hosts=await comparison.with_changes(fleet.hosts),
+        cluster=await _cluster_at(asked, seen, file.shared),
+        settings=list(_overrides(file, settings)),
+        users=await comparison.users(earlier),
+    )
+
+    harms = await harms_to_members(file, seen, settings, grows_first=fleet.grows_first(file.shape))
+    lockouts = [f"{each}. Then no run could take that back" for each in harms if each.blocks]
+    return replace(fleet, obstacles=[*fleet.obstacles, *comparison.obstacles, *lockouts], harms=harms)
+
+
+def _installed(hosts: Mapping[str, Host]) -> Config | None:
+    """A router's configuration, as some host has it."""
+    for host in hosts.values():
+        with suppress(ConfigError):  # somebody has edited it there
+            if host.lines:
+                return Config.load(None, lines=host.lines, is_stored=True)
+    return None
 
 
 async def look_at_hosts(
@@ -89,7 +134,8 @@ async def look_at_hosts(
             return
 
         units = [_unit(folder, *line.split()) for line in lines_after("unit", lines)]
-        hosts[name] = Host(folder.address, differences=lines_after("differs", lines), units=units)
+        differences, installed = lines_after("differs", lines), lines_after("line", lines)
+        hosts[name] = Host(folder.address, differences=differences, units=units, lines=installed)
         notes.extend(f"{name}: {line}" for line in lines_after("note", lines))
 
     async with trio.open_nursery() as nursery:
@@ -110,7 +156,7 @@ def _with_answers(host: Host, seen: Views) -> Host:
         view = seen[unit.address]
         if isinstance(view, str):
             return replace(unit, answers=False)
-        return replace(unit, is_removed=view.removed)
+        return replace(unit, is_removed=view.removed, keys=keys_of(view))
 
     return replace(host, units=[told(each) for each in host.units])
 
@@ -142,15 +188,8 @@ def _release_conflicts(file: ClusterFile, seen: Views) -> Iterator[str]:
             yield conflict
 
 
-async def _harms(before: Config | None, after: Config, seen: Views) -> list[Finding]:
-    earlier = {} if before is None else before.shown()
-    changed = {name: text for name, text in after.shown().items() if text != earlier.get(name, text)}
-    return await check_parameters(seen, changed)
-
-
-async def _cluster_at(asked: NodeView, then: Config) -> Cluster:
+async def _cluster_at(asked: NodeView, seen: Views, then: Config) -> Cluster:
     """`then`: the parameters with which its nodes would restart."""
-    _, seen = await discover(asked.address)
     views = [each for each in seen.values() if isinstance(each, NodeView) and not each.removed] or [asked]
     of_apps = app_routers(seen)
     routers = {*of_apps, *asked.routers, *listed_members(views, ROUTERS_DOWN).values()}
@@ -181,16 +220,19 @@ async def _cluster_at(asked: NodeView, then: Config) -> Cluster:
     )
 
 
-async def _overrides(file: ClusterFile, address: Address) -> list[str]:
-    names = sorted(name for name in file.named if not why_not_shared(BY_ANY_NAME[name]))
-    return await overridden(address, SharedSettings(f"{name}={file.shared.show(name)}" for name in names))
+def _overrides(file: ClusterFile, settings: Mapping[str, str]) -> Iterator[Change]:
+    for name in sorted(file.named & settings.keys()):
+        # A setting may give only a part of a value.
+        value = BY_ANY_NAME[name].kind.show(file.shared.from_cluster(name, settings[name]).value)
+        if value != file.shared.show(name):
+            yield Change(name, value, file.shared.show(name) or "")
 
 
-def _hidden_keys(file: ClusterFile, before: Config | None) -> Iterator[str]:
+def _hidden_keys(file: ClusterFile, before: Config, settings: Mapping[str, str]) -> Iterator[str]:
     """The change after which clients would look for their keys elsewhere."""
-    if before is None or decides_keys(PREFIX_DATABASES, before.shown() | before.retired):
+    if decides_keys(PREFIX_DATABASES, before.shown() | before.retired):
         return  # the setting must take the place of that parameter
-    if before.show("spread-databases") != file.shared.show("spread-databases"):
+    if file.shared.show(SETTING) not in (before.show(SETTING), settings.get(SETTING)):
         yield (
             "the file changes drop-in or spread-databases, which would hide keys: undo that, and move the"
             " keys with grapevine database"

@@ -5,28 +5,31 @@ A plan follows from the facts alone, so the run after an interrupted one plans w
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from client.topology import Address
-from deploy.apply.facts import Cluster, Fleet, Goal, Source
+from deploy.apply.facts import Cluster, Fleet, Goal, Source, Unit
 from deploy.apply.steps import (
     Clear,
     DropFolder,
     Follow,
     ForgetRouters,
     Provision,
+    Relieve,
+    Reload,
     RemoveHost,
     RemoveNodes,
+    ResetSettings,
     Restart,
     Scale,
+    SetUsers,
     Step,
     StopSource,
     Switch,
 )
 from deploy.machines.layout import Member, seeds_of
+from node.databases import SETTING
 
 VOTING_HOSTS_MIN: Final = 3  # with fewer, one host holds a majority of the voters
 
@@ -51,9 +54,11 @@ def make_plan(goal: Goal, fleet: Fleet) -> Plan:
     planner = _Planner(goal, fleet)
     if refusals := list(planner.refusals()):
         return Plan(refusals=refusals)
-    return Plan(
-        list(planner.steps()), (), list(planner.warnings()), planner.awaits_switch(), planner.waiting()
-    )
+
+    steps = list(planner.steps())
+    if not steps and (unknown := list(planner.unknown_members())):
+        return Plan(refusals=unknown)
+    return Plan(steps, (), list(planner.warnings()), planner.awaits_switch(), planner.waiting())
 
 
 class _Planner:
@@ -91,6 +96,46 @@ class _Planner:
         yield from self._fleet.obstacles
         yield from self._cluster_refusals(self._cluster) if self._cluster else self._doubts_about_cluster()
         yield from self._source_refusals()
+        yield from self._overrides()
+        yield from self._secret_refusals()
+
+    def unknown_members(self) -> Iterator[str]:
+        """A run without steps says that the members have what the file says, so each must have told."""
+        for unit in self._staying(*self._wanted):
+            if not unit.answers:
+                yield f"{unit.address} runs, and does not answer here: open its port to this machine"
+
+    def _overrides(self) -> Iterator[str]:
+        for each in self._fleet.settings:
+            line = f"the cluster's setting {each.name} {each.before!r} overrides {each.after!r} of the file"
+            if each.name == SETTING:  # a reset would hide keys
+                yield f"{line}: write it into the file, or move the keys with grapevine database"
+            elif not self._goal.resets:
+                yield f"{line}: write it into the file, or add --reset"
+
+        for user in self._fleet.users:
+            if user.is_override and not self._goal.resets:
+                yield (
+                    f"an ACL command has changed the user {user.name}, and overrides the file. Write that"
+                    f" change into the file or its directory. Or add --reset, and the user {user.text}"
+                )
+
+    def _secret_refusals(self) -> Iterator[str]:
+        wanted = self._fleet.keys
+        units = (each for host in self._fleet.hosts.values() for each in host.units if not each.is_removed)
+        for each in units:
+            if each.keys and not (each.keys[0] in wanted and wanted[0] in each.keys):
+                yield (
+                    f"with the new gossip keys, members could not talk to {each.address}: undo the edit of"
+                    " gossip.keys, and use --rotate gossip-key"
+                )
+                break
+
+        if self._goal.rotates:
+            if self._cluster is None:
+                yield "--rotate needs the running cluster: first apply the file without it"
+            for name in filter(self._is_skipped, self._wanted):
+                yield f"{name} is off, and would miss the new secret: start it, or take it out of the file"
 
     def _changed_ports(self) -> Iterator[str]:
         for kind, key in (("router", "router-port"), ("node", "port")):
@@ -119,7 +164,7 @@ class _Planner:
     def _cluster_refusals(self, cluster: Cluster) -> Iterator[str]:
         units = [each for name in self._wanted for each in self._fleet.hosts[name].units]
         may_return = not all(each.answers for each in units)  # provisioning starts them
-        if cluster.no_majority and not may_return:
+        if cluster.no_majority and not may_return and not self._may_regain_majority():
             yield cluster.no_majority
             return
 
@@ -142,7 +187,7 @@ class _Planner:
             if each.is_only_copy and not each.answers and at not in self._nodes:
                 yield f"{at} is down, and no replica has its data: bring it back (docs/operate/failover.md)"
         if not self._goal.shape.replicas:
-            for at in self._stale():
+            for at in (each.address for each in self._stale(*self._wanted)):
                 if at in self._members and self._members[at].is_only_copy:
                     yield (
                         f"{at} has to restart, and would lose its data: set replicas = 1, or first run"
@@ -199,35 +244,120 @@ class _Planner:
     # --- the steps -----------------------------------------------------------------------------------
 
     def steps(self) -> Iterator[Step]:
-        is_deferred = self._is_source_host_deferred()
-        hosts = [name for name in self._wanted if not (is_deferred and name == self._goal.source_host)]
-        for name in hosts:
-            if not self._is_skipped(name):
-                yield from self._installs(name)
+        deferred = self._goal.source_host if self._is_source_host_deferred() else ""
+        hosts = [name for name in self._wanted if name != deferred and not self._is_skipped(name)]
 
         if self._cluster is None:  # what else an interrupted run has left shows only in a cluster with slots
+            yield from self._installs(*hosts)
             yield Scale(self._goal.shape, forms=True)
+        elif self._may_regain_majority():  # all else needs votes, and shows at the next look
+            yield from (*self._installs(*hosts), *self._reloads(hosts), *self._restarts(hosts))
+            return
         else:
-            yield from self._changes(self._cluster)
+            yield from self._changes(self._cluster, hosts)
             yield from self._clearings()
         yield from self._take_over()
 
-    def _changes(self, cluster: Cluster) -> Iterator[Step]:
+    def _changes(self, cluster: Cluster, hosts: Sequence[str]) -> Iterator[Step]:
         lost, leaving = self._removals()
-        yield from lost  # a restart needs all members
-        if self._has_surplus_routers():
-            yield ForgetRouters()
-
         are_all_there = all(at in self._members and self._members[at].answers for at in self._nodes)
         is_in_shape = cluster.shape == self._goal.shape and are_all_there and not (lost or leaving)
-        reshapes = leaving if is_in_shape else [*leaving, Scale(self._goal.shape, forms=False)]
-        restarts = [Restart(stale)] if (stale := self._stale()) else []
-        if any(each.is_only_copy for each in self._members.values()):  # it needs its replica first
-            yield from (*reshapes, *restarts)
-        else:
-            yield from (*restarts, *reshapes)
+        reshapes = leaving if is_in_shape else [*leaving, Scale(self._goal.shape, False, cluster.shape)]
 
-    def _installs(self, name: str) -> Iterator[Step]:
+        # A restart needs all members, and a replica for an only copy. New nodes take those places.
+        reshapes_first = any(each.is_only_copy for each in self._members.values())
+        needs_nodes = bool(lost) or reshapes_first
+        new = [name for name in hosts if self._is_new(name)]
+        later = [name for name in hosts if self._can_await_trial(name, needs_nodes=needs_nodes)]
+        first = [name for name in hosts if name not in new and name not in later]
+
+        yield from self._reliefs()
+
+        # No process may start with a password or a user that the cluster does not have yet.
+        users = [SetUsers(tuple(self._fleet.users))] if self._fleet.users else []
+        installs = list(self._installs(*first))
+        yield from (*installs, *users) if cluster.no_majority else (*users, *installs)
+
+        # The members may have to admit a new host first.
+        grows_first = self._fleet.grows_first(self._goal.shape)
+        yield from self._reloads(first, needing_room=False if grows_first else None)
+        if needs_nodes:
+            yield from self._installs(*new)
+        yield from lost
+        if any(map(self._has_surplus_routers, hosts)):
+            yield ForgetRouters()
+
+        yield from reshapes if reshapes_first else ()
+        yield from self._rollout(hosts, later)
+        if not needs_nodes:
+            yield from self._installs(*new)
+        yield from () if reshapes_first else reshapes
+
+        yield from self._reloads(first, needing_room=True) if grows_first else ()
+        if self._fleet.settings:  # last, or a member would fall back on the value of its old file
+            yield ResetSettings(tuple(self._fleet.settings))
+
+    def _is_new(self, name: str) -> bool:
+        return self._fleet.hosts[name].address not in self._member_hosts() and not self._stale(name)
+
+    def _can_await_trial(self, name: str, *, needs_nodes: bool) -> bool:
+        """Whether it has processes to restart, and the restart of another host does not need its files."""
+        host = self._fleet.hosts[name]
+        answering = {each.name for each in host.units if each.answers and not each.is_removed}
+        is_whole = len(answering) == len(host.units) and not self._has_surplus_routers(name)
+        is_whole &= all(each.answers for at, each in self._members.items() if at.host == host.address)
+        gets_nodes = any(each.kind == "node" and each.unit not in answering for each in self._wanted[name])
+        return bool(self._stale(name)) and is_whole and not (needs_nodes and gets_nodes)
+
+    def _rollout(self, hosts: Sequence[str], later: Sequence[str]) -> Iterator[Step]:
+        """One host restarts before the `later` ones get their files, with which a reboot might fail."""
+        waiting = [name for name in later if any(self._installs(name))]
+        stale = [name for name in hosts if self._stale(name)]
+        trial = min(stale, key=lambda name: (-len(self._stale_kinds(name)), name in waiting), default="")
+
+        others = [name for name in waiting if name != trial]
+        yield from self._installs(trial) if trial in waiting else ()
+        if others:
+            yield from self._restarts([trial])
+            yield from self._installs(*others)
+        yield from self._reloads(later)
+        yield from self._restarts([name for name in stale if name != trial or not others])
+
+    def _stale_kinds(self, name: str) -> set[str]:
+        return {each.kind for each in self._stale(name)}
+
+    def _reloads(self, hosts: Sequence[str], *, needing_room: bool | None = None) -> Iterator[Step]:
+        """`needing_room`: only the changes that do so, or only the others."""
+        due = {
+            unit.address: changes
+            for unit in self._staying(*hosts)
+            if not unit.is_stale
+            and (changes := {each for each in unit.changes if needing_room in (None, each.needs_room)})
+        }
+        if due:
+            yield Reload(tuple(due), frozenset().union(*due.values()))
+
+    def _reliefs(self) -> Iterator[Step]:
+        nodes = (each for host in self._fleet.hosts.values() for each in host.units if each.kind == "node")
+        due = {
+            unit.address: changes
+            for unit in nodes
+            if unit.is_stale or unit.address not in self._nodes
+            if (changes := {each for each in unit.changes if each.relieves})
+        }
+        if due:
+            yield Relieve(tuple(due), frozenset().union(*due.values()))
+
+    def _restarts(self, hosts: Sequence[str]) -> Iterator[Step]:
+        if units := self._stale(*hosts):
+            changes = frozenset(each for unit in units for each in unit.changes)
+            yield Restart(tuple(each.address for each in units), changes)
+
+    def _installs(self, *hosts: str) -> Iterator[Step]:
+        for name in hosts:
+            yield from self._install(name)
+
+    def _install(self, name: str) -> Iterator[Step]:
         host = self._fleet.hosts[name]
         wanted = {each.unit for each in self._wanted[name]}
         if removed := tuple(each.name for each in host.units if each.is_removed and each.name in wanted):
@@ -246,13 +376,13 @@ class _Planner:
         elif host.differences or starts:
             yield Provision(name, (*host.differences, *starts))
 
-    def _stale(self) -> tuple[Address, ...]:
-        return tuple(
-            unit.address
-            for name, members in self._wanted.items()
-            for unit in self._fleet.hosts[name].units
-            if unit.is_stale and not unit.is_removed and any(each.unit == unit.name for each in members)
-        )
+    def _staying(self, *hosts: str) -> Iterator[Unit]:
+        for name in hosts:
+            wanted = {each.unit for each in self._wanted[name]}
+            yield from (each for each in self._fleet.hosts[name].units if each.name in wanted)
+
+    def _stale(self, *hosts: str) -> list[Unit]:
+        return [each for each in self._staying(*hosts) if each.is_stale and not each.is_removed]
 
     def _removals(self) -> tuple[list[Step], list[Step]]:
         """Those of members that do not answer, and the others."""
@@ -268,11 +398,10 @@ class _Planner:
             (leaving if all(members[at].answers for at in surplus) else lost).append(RemoveNodes(surplus))
         return lost, leaving
 
-    def _has_surplus_routers(self) -> bool:
-        wanted = Counter(each.address.host for each in self._goal.members if each.kind == "router")
-        listed = Counter(at.host for at, each in self._members.items() if each.kind == "router")
-        hosts = (self._fleet.hosts[name].address for name in self._wanted if not self._is_skipped(name))
-        return any(listed[address] > wanted[address] for address in hosts)
+    def _has_surplus_routers(self, name: str) -> bool:
+        address = self._fleet.hosts[name].address
+        listed = sum(each.kind == "router" for at, each in self._members.items() if at.host == address)
+        return listed > sum(each.kind == "router" for each in self._wanted[name])
 
     def _clearings(self) -> Iterator[Step]:
         for name, host in self._fleet.hosts.items():
@@ -311,6 +440,13 @@ class _Planner:
         return [self._goal.source_host] if self.awaits_switch() and self._is_source_host_deferred() else []
 
     # --- facts ---------------------------------------------------------------------------------------
+
+    def _may_regain_majority(self) -> bool:
+        """If all members answer here, a parameter may keep them apart, and the file may mend that."""
+        if self._cluster is None or not self._cluster.no_majority:
+            return False
+        has_changes = any(each.changes or each.is_stale for each in self._staying(*self._wanted))
+        return has_changes and all(each.answers for each in self._members.values() if each.votes)
 
     def _member_hosts(self) -> set[str]:
         return {at.host for at in self._members}

@@ -162,7 +162,8 @@ if [ "$mode" = check ]; then
     while read -r _ name; do
         is_kept "$name" || is_installed "$name" || case $name in
             *.conf | environment) echo "differs configuration" ;;
-            *) echo "differs certificates and keys" ;;
+            gossip.keys) echo "differs gossip keys" ;;
+            *) echo "differs certificates" ;;
         esac
     done <digests
     while read -r unit digest; do

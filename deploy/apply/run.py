@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import tempfile
 from collections.abc import Iterator, Set
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -26,16 +26,15 @@ from deploy.apply.hosts import Hosts
 from deploy.apply.installations import prune
 from deploy.apply.look import look
 from deploy.apply.planner import Plan, make_plan
+from deploy.apply.rotation import GOSSIP_KEY, Rotation, unfinished_rotations
 from deploy.apply.runner import Runner
-from deploy.apply.steps import Clear, Step
+from deploy.apply.steps import Clear, Provision, Reload, Step
 from deploy.following.side import Side
 from deploy.local.access.password import password_file, read_password
 from deploy.local.access.tls_files import ca_file
 from deploy.local.interrupts import until_interrupted
-from deploy.machines.member_config import MANAGED, hints_for_clients
-from deploy.operations.rolling import describe_changes
+from deploy.machines.member_config import hints_for_clients
 from deploy.spec.plan import PlanError
-from node.config.config import Config
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
@@ -51,6 +50,8 @@ class ApplyOptions:
     switch: bool = False
     renew: bool = False
     source_password: str = ""
+    reset: bool = False
+    rotation: Rotation = field(default_factory=Rotation)
 
 
 class Apply:
@@ -64,7 +65,14 @@ class Apply:
         self._hosts = hosts
         self._options = options
         self._reporter = reporter
-        self._goal = Goal(file.members, file.shape, file.source_host, options.switch)
+        self._goal = Goal(
+            file.members,
+            file.shape,
+            file.source_host,
+            options.switch,
+            options.reset,
+            bool(options.rotation.secret),
+        )
 
     def run(self) -> int:
         """Returns 0 when the hosts match the file."""
@@ -77,25 +85,47 @@ class Apply:
 
         self._reporter.begin_changes()
         drop_options(self._file.directory)
+        self._begin_rotation(self._file.directory)
         for note in self._write(self._file.directory):
             if not note.startswith("warning"):
                 self._reporter.note(note)
 
         is_new = fleet.cluster is None
-        taken: set[Step] = set()
-        while plan.steps:
-            if status := self._carry_out(fleet, plan):
-                return status
-            taken.update(plan.steps)
-            fleet, plan = self._look_again(taken)
-            if not self._is_agreed(fleet, plan):
+        has_steps = bool(plan.steps)
+        status, plan = self._converge(fleet, plan)
+        while not status and self._options.rotation.advance(self._file.directory):
+            write_hosts(self._file, self._file.directory)
+            fleet, plan = self._look_again(set())
+            is_announced = not fleet.harms and all(
+                isinstance(each, Provision | Reload) for each in plan.steps
+            )
+            if not is_announced and not self._is_agreed(fleet, plan):
                 return 1
+            status, plan = self._converge(fleet, plan)
+        if status:
+            return status
 
         self._hosts.publish()
-        if taken:
+        if has_steps:
             trio.run(prune, self._file, self._hosts.sessions, self._reporter)
         self._conclude(plan, is_new=is_new)
         return 0
+
+    def _converge(self, fleet: Fleet, plan: Plan) -> tuple[int, Plan]:
+        """Takes steps until none is left. Returns the exit status, and the last plan."""
+        taken: set[Step] = set()
+        while plan.steps:
+            if status := self._carry_out(fleet, plan):
+                return status, plan
+            taken.update(plan.steps)
+            fleet, plan = self._look_again(taken)
+            if not self._is_agreed(fleet, plan):
+                return 1, plan
+        return 0, plan
+
+    def _begin_rotation(self, directory: Path) -> None:
+        last = access_in(directory)
+        self._options.rotation.begin(directory, last.config if last else None)
 
     def _is_agreed(self, fleet: Fleet, plan: Plan) -> bool:
         clears = any(isinstance(each, Clear) for each in plan.steps)
@@ -127,6 +157,7 @@ class Apply:
             if directory.exists():
                 shutil.copytree(directory, draft, ignore=shutil.ignore_patterns(WHEELS))
             try:
+                self._begin_rotation(draft)
                 warnings = [each for each in self._write(draft) if each.startswith("warning")]
                 fleet, notes = trio.run(self._look, draft)
             except (PlanError, OSError) as error:
@@ -141,7 +172,9 @@ class Apply:
         for each in (*plan.warnings, *map(str, fleet.harms)):
             reporter.warn(each)
         self._show(plan)
-        if not plan.steps:
+        if self._options.rotation.secret == GOSSIP_KEY:
+            reporter.note("then the further stages follow: use the new gossip key, and drop the old one")
+        elif not plan.steps:
             reporter.note(f"nothing to do: the hosts match {self._file.path}")
         return fleet, plan
 
@@ -158,8 +191,7 @@ class Apply:
         access = _existing_access(directory)
         with access.side().entered():
             source = await self._source(directory, access)
-            fleet, notes = await look(self._file, host_folders(directory), source, before, access.config)
-        return fleet, [*notes, *_changed_parameters(before, access.config)]
+            return await look(self._file, host_folders(directory), source, before, access.config)
 
     async def _source(self, directory: Path, access: Access) -> Side | None:
         """It gets a machine's certificate if it asks for one, as it does from the nodes."""
@@ -196,7 +228,7 @@ class Apply:
         routers = (each for each in file.members if each.host in file.layout.zones and each.index == 0)
         cluster = replace(access.side(), seeds=tuple(each.address for each in routers))
         source = await self._source(file.directory, access)
-        runner = Runner(file, cluster, source, fleet.cluster is not None, reporter, stop)
+        runner = Runner(file, cluster, source, fleet.cluster, reporter, stop)
 
         with cluster.entered():
             for number, step in enumerate(plan.steps, start=1):
@@ -216,15 +248,10 @@ class Apply:
         if is_new:
             for line in _hints_for_clients(file):
                 note(line)
+        for line in unfinished_rotations(file.directory):
+            note(line)
         if plan.awaits_switch:
             note(f"the cluster follows its source. To move the writes: grapevine apply {file.path} --switch")
-
-
-def _changed_parameters(before: Config | None, after: Config) -> Iterator[str]:
-    """Compares the files of two routers, which may be those of different hosts."""
-    values = {name: text for name, text in after.shown().items() if name not in MANAGED}
-    if before is not None and (changes := describe_changes(before.shown(), values)):
-        yield f"parameters: {changes.removeprefix('; ')}"
 
 
 def _existing_access(directory: Path) -> Access:

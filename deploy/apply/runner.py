@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
+from client.call import call_ok
 from client.errors import Failed, NotYet
 from client.inspection.node_view import NodeView, observe_all
+from client.settings import DECIDE_MS, reload_at, reset_in_cluster, set_at_process
 from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.apply.access import member_of
 from deploy.apply.cluster_file import ClusterFile
+from deploy.apply.facts import CERTIFICATES, GOSSIP_KEYS, Cluster
 from deploy.apply.host_files import files_to_install, host_folders
 from deploy.apply.look import look_at_hosts
 from deploy.apply.source_host import order_files
@@ -26,10 +30,14 @@ from deploy.apply.steps import (
     Follow,
     ForgetRouters,
     Provision,
+    Relieve,
+    Reload,
     RemoveHost,
     RemoveNodes,
+    ResetSettings,
     Restart,
     Scale,
+    SetUsers,
     Step,
     StopSource,
     Switch,
@@ -41,7 +49,7 @@ from deploy.machines.layout import Member
 from deploy.machines.removal import remove
 from deploy.operations.following import FollowAction, FollowOptions
 from deploy.operations.restart_remote import restart_remote
-from deploy.operations.rolling import HEALTHY_S, POLL_S, is_loading, wait_healthy
+from deploy.operations.rolling import HEALTHY_S, POLL_S, SETTLE_S, Unhealthy, is_loading, wait_healthy
 from deploy.operations.scale_remote import want
 from deploy.operations.scale_routers import settle_routers
 
@@ -49,16 +57,18 @@ if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
 
 SAMPLE_KEYS: Final = 100  # writers wait while they are compared
+# A process reads a file again when it gets the parameter that names it.
+_PARAMETER_OF: Final = {GOSSIP_KEYS: "gossip-key-file", CERTIFICATES: "tls-cert-file"}
 
 
 @dataclass(frozen=True, slots=True)
 class Runner:
-    """`cluster`: its seeds are the routers of the file's machines. `has_slots`: at the start of the run."""
+    """`cluster`: its seeds are the routers of the file's machines. `found`: as the plan has seen it."""
 
     file: ClusterFile
     cluster: Side
     source: Side | None
-    has_slots: bool
+    found: Cluster | None
     reporter: InteractiveReporter
     stop: trio.Event
 
@@ -67,8 +77,10 @@ class Runner:
         match step:
             case Provision(host):
                 await self._provision(host)
-            case Restart():
-                return await self._restart()
+            case Restart(addresses):
+                return await self._restart(addresses)
+            case Reload() | Relieve() | SetUsers() | ResetSettings():
+                await self._change_live(step)
 
             case RemoveHost(host):
                 return await self._remove(host, ())
@@ -115,7 +127,7 @@ class Runner:
         await self._on(host, "provision.sh", "install", files=files)
 
         is_late = host == self.file.source_host and host not in self.file.layout.voting_hosts
-        if self.has_slots or is_late:  # else forming waits for them
+        if self.found or is_late:  # else forming waits for them
             await self._await_joined(host)
 
     async def _await_joined(self, host: str) -> None:
@@ -130,16 +142,45 @@ class Runner:
             self.reporter.progress(f"waiting for {outside[0]} to join")
             await trio.sleep(POLL_S)
 
-    async def _restart(self) -> int:
+    async def _change_live(self, step: Reload | Relieve | SetUsers | ResetSettings) -> None:
+        match step:
+            case Reload():
+                await self._reload(step)
+            case Relieve(addresses, changes):
+                for address in addresses:
+                    await set_at_process(address, {(each.name, each.after) for each in changes})
+
+            case SetUsers(users):
+                address = await member_of(self.cluster)
+                for user in users:
+                    await call_ok(address, "ACL", *user.command, timeout_ms=DECIDE_MS)
+            case ResetSettings(settings):
+                members = await observe_all([await member_of(self.cluster)])
+                for line in await reset_in_cluster(members, [each.name for each in settings]):
+                    self.reporter.note(line)
+
+    async def _reload(self, step: Reload) -> None:
+        """One member at a time, so that a value which a member refuses goes no further."""
+        names = sorted({_PARAMETER_OF.get(each.name, each.name) for each in step.changes})
+        for each in self.file.members:
+            if each.address in step.addresses:
+                self.reporter.progress(f"reloading {each.address}")
+                await reload_at(each.own_address, names)
+
+        if self.found and self.found.no_majority:  # the next look must see whether that has mended it
+            with suppress(Unhealthy):
+                await wait_healthy(
+                    [at for at, each in self.found.members.items() if each.votes], limit_s=SETTLE_S
+                )
+
+    async def _restart(self, addresses: Collection[Address]) -> int:
+        names = {each.host for each in self.file.members if each.address in addresses}
         folders = host_folders(self.file.directory)
-        hosts, _ = await look_at_hosts(self.file, {name: folders[name] for name in self.file.layout.hosts})
+        hosts, _ = await look_at_hosts(self.file, {name: folders[name] for name in sorted(names)})
         stale = {(name, each.name) for name, host in hosts.items() for each in host.units if each.is_stale}
         only = [each.own_address for each in self.file.members if (each.host, each.unit) in stale]
         if not only:
             return 0
-
-        self.reporter.progress("waiting until the cluster is healthy")
-        await wait_healthy([each.own_address for each in self.file.members if each.is_on_voting_host])
 
         on_host = {
             each.own_address: partial(self._restart_on_host, each)
@@ -148,8 +189,9 @@ class Runner:
         }
         address = await member_of(self.cluster)
         return await restart_remote(
-            address, (), self.reporter, self.stop, force=False, dry_run=False, only=only, own_ways=on_host
-        )
+            address, (), self.reporter, self.stop, force=False, dry_run=False, only=only, own_ways=on_host,
+            may_mend=True,
+        )  # fmt: skip
 
     async def _restart_on_host(self, router: Member) -> None:
         await self._on(router.host, "restart_router.sh", router.unit)

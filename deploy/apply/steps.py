@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import groupby
 
+from client.text import many
 from client.topology import Address
+from deploy.apply.facts import Change, UserChange
 from gossip.shape import Shape
 
 
@@ -18,13 +22,53 @@ class Provision:
 
 
 @dataclass(frozen=True, slots=True)
+class SetUsers:
+    changes: tuple[UserChange, ...]
+
+    def __str__(self) -> str:
+        return f"change users: {'; '.join(f'{each.name} {each.text}' for each in self.changes)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Reload:
+    """Running processes take these values from their files."""
+
+    addresses: tuple[Address, ...]
+    changes: frozenset[Change]
+
+    def __str__(self) -> str:
+        return f"reload {many(len(self.addresses), 'member')}: {describe(self.changes)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Relieve:
+    """Nodes that will restart or leave get these values beforehand, because both may need their health."""
+
+    addresses: tuple[Address, ...]
+    changes: frozenset[Change]
+
+    def __str__(self) -> str:
+        return f"set at once on {many(len(self.addresses), 'node')}: {describe(self.changes)}"
+
+
+@dataclass(frozen=True, slots=True)
 class Restart:
     """Of those that are still stale by then."""
 
     addresses: tuple[Address, ...]
+    changes: frozenset[Change] = frozenset()
 
     def __str__(self) -> str:
-        return f"restart, one at a time: {', '.join(map(str, self.addresses))}"
+        line = f"restart, one at a time: {', '.join(map(str, self.addresses))}"
+        return f"{line}; {describe(self.changes)}" if self.changes else line
+
+
+@dataclass(frozen=True, slots=True)
+class ResetSettings:
+    changes: tuple[Change, ...]
+
+    def __str__(self) -> str:
+        return f"reset the cluster's settings: {describe(self.changes)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,9 +119,13 @@ class DropFolder:
 class Scale:
     shape: Shape
     forms: bool
+    before: Shape | None = field(default=None, compare=False)
 
     def __str__(self) -> str:
-        return f"{'form' if self.forms else 'scale to'} {self.shape}"
+        if self.forms:
+            return f"form {self.shape}"
+        origin = "" if self.before in (None, self.shape) else f" from {self.before}"
+        return f"scale{origin} to {self.shape}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +156,19 @@ class StopSource:
 
 
 type Step = (
-    Provision | Restart | RemoveHost | RemoveNodes | ForgetRouters | Clear | DropFolder | Scale
-    | Follow | Switch | StopSource
+    Provision | SetUsers | Relieve | Reload | Restart | ResetSettings | RemoveHost | RemoveNodes
+    | ForgetRouters | Clear | DropFolder | Scale | Follow | Switch | StopSource
 )  # fmt: skip
+
+
+def describe(changes: Iterable[Change]) -> str:
+    """Each name once, with the values that members have and those that they get."""
+
+    def either(values: Iterable[str]) -> str:
+        return " or ".join(map(repr, dict.fromkeys(values)))
+
+    parts = []
+    for name, group in groupby(sorted(changes), key=lambda each: each.name):
+        befores, afters = zip(*((each.before, each.after) for each in group), strict=True)
+        parts.append(name if befores == afters else f"{name} {either(befores)} -> {either(afters)}")
+    return "; ".join(parts)

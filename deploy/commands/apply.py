@@ -12,6 +12,7 @@ from deploy.apply.cluster_file import directory_of
 from deploy.apply.conversion import convert, is_of_setup
 from deploy.apply.fetch import current_copy, fetch
 from deploy.apply.planner import Plan
+from deploy.apply.rotation import GOSSIP_KEY, PASSWORD, Rotation
 from deploy.apply.run import Apply, ApplyOptions
 from deploy.commands.common_options import CLUSTER_FILE, BadOptions
 from deploy.commands.follow import PASSWORD_VARIABLE
@@ -36,6 +37,15 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--switch", action="store_true", help="also move the writes from the file's source")
     parser.add_argument("--renew", action="store_true", help="renew the generated certificates and their CA")
     parser.add_argument(
+        "--reset", action="store_true", help="undo the settings and ACL commands that override the file"
+    )
+    secrets = parser.add_mutually_exclusive_group()
+    secrets.add_argument(
+        "--rotate", choices=(PASSWORD, GOSSIP_KEY),
+        help="replace the gossip key, or add a new password beside the old one",
+    )  # fmt: skip
+    secrets.add_argument("--retire-password", action="store_true", help="end the old password of --rotate")
+    parser.add_argument(
         "--fetch", action="store_true",
         help="only get the file, the directory and the wheel that were last applied, from the hosts",
     )  # fmt: skip
@@ -50,7 +60,8 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     path = options.cluster_file
     if options.json and (options.fetch or not options.dry_run):
         raise BadOptions("--json prints a plan: give it with --dry-run, and without --fetch", 2)
-    if options.fetch and (options.switch or options.renew):
+    changes = (options.switch, options.renew, options.reset, options.rotate, options.retire_password)
+    if options.fetch and any(changes):
         raise BadOptions("--fetch changes no host: run it first, and then the rest", 2)
     if not path.exists() and not options.json:
         return _convert(path, screen, dry_run=options.dry_run)
@@ -59,8 +70,9 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
         return 0
 
     wanted = ApplyOptions(
-        options.dry_run, options.switch, options.renew, os.environ.get(PASSWORD_VARIABLE, "")
-    )
+        options.dry_run, options.switch, options.renew, os.environ.get(PASSWORD_VARIABLE, ""),
+        reset=options.reset, rotation=Rotation(options.rotate or "", options.retire_password),
+    )  # fmt: skip
     if options.json:
         return _print_plan(path, wanted)
     with current_copy(path, screen, dry_run=options.dry_run) as (file, hosts):

@@ -29,11 +29,13 @@ from router.proxy.config_set import conflict_of
 
 ENVIRONMENT_FILE: Final = "environment"
 GOSSIP_KEYS: Final = "gossip.keys"
+OLD_PASSWORD_FILE: Final = "old-password"
 OWN_NAMES: Final = frozenset(
     {
         ".gitignore",
         ENVIRONMENT_FILE,
         MEMBER_PASSWORD_FILE,
+        OLD_PASSWORD_FILE,
         password_file(Path()).name,
         tls_directory(Path()).name,
     }

@@ -54,6 +54,7 @@ from deploy.operations.rolling import (
     Unhealthy,
     describe_changes,
     is_in_sync,
+    is_led,
     wait_healthy,
     wait_out_leases,
 )
@@ -421,7 +422,7 @@ class RollingRestart:
         ]
         for view in restarting:
             await refuse_data_loss(view, able, self._processes[view.address].name, then)
-            if self._bears_troubles and view.role == "replica" and view.keys and not _is_led(view, views):
+            if self._bears_troubles and view.role == "replica" and view.keys and not is_led(view, views):
                 raise Failed(
                     f"{self._names[view.address]} may have its shard's only copy: accept that with --force"
                 )
@@ -436,10 +437,6 @@ class RollingRestart:
 
 def _shares_login(plan: ClusterPlan) -> bool:
     return plan.config.text("masteruser") in ("", "default")
-
-
-def _is_led(replica: NodeView, views: Mapping[Address, NodeView]) -> bool:
-    return any(each.id == replica.primary_id and each.owned and each.keys for each in views.values())
 
 
 def _order(view: NodeView) -> tuple[int, int]:

@@ -4,6 +4,9 @@ One process at a time gets SHUTDOWN, and its supervisor starts it again, with th
 are installed by then. A new `run_id` at the same address shows that it is back.
 
 The routers on applications' hosts come last, and one that is off is skipped.
+
+New files may be the remedy for an unhealthy cluster. Then its troubles are borne, as long as no further one
+appears. All processes must still answer, and a primary needs a replica in sync or its files.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 import subprocess
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
@@ -22,6 +26,7 @@ from client.errors import Failed
 from client.inspection.app_hosts import app_routers
 from client.inspection.discovery import discover, explain_no_answer
 from client.inspection.health import SPARES_ALLOWED, find_troubles
+from client.inspection.member_health import ProblemKind, majority_problem
 from client.inspection.node_view import NodeView, observe_all
 from client.resp import ErrorReply
 from client.settings import own_parameters
@@ -33,8 +38,13 @@ from deploy.operations.rolling import (
     HEALTHY_S,
     ORDER,
     POLL_S,
+    SETTLE_S,
     LoadingWatch,
+    Unhealthy,
+    count_problems,
     describe_changes,
+    is_in_sync,
+    is_led,
     wait_healthy,
     wait_out_leases,
 )
@@ -56,6 +66,7 @@ async def restart_remote(
     dry_run: bool,
     only: Collection[Address] | None = None,
     own_ways: Mapping[Address, Callable[[], Awaitable[None]]] | None = None,
+    may_mend: bool = False,
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
@@ -65,7 +76,9 @@ async def restart_remote(
         force: also restart a node whose data would be lost.
         only: the members to restart, if not all.
         own_ways: for some members, what restarts them instead.
+        may_mend: the processes have new files, so the cluster need not be healthy before or after.
     """
+    borne = await _lasting_problems(address, reporter) if may_mend else Counter()
     first, seen = await discover(address)
     if isinstance(first, str):
         raise Failed(explain_no_answer(address, first))
@@ -75,7 +88,7 @@ async def restart_remote(
 
     of_apps = app_routers(seen)
     servers = [each for each in seen if each not in of_apps]
-    views = await wait_healthy(servers)
+    views = await wait_healthy(servers, borne=borne)
     waiting = {*views, *of_apps}
     process_count = len(waiting)
     if only is not None:
@@ -99,6 +112,8 @@ async def restart_remote(
             reporter.note(f"skipped {at} on an application's host ({view}). If it runs, restart it there")
             continue
 
+        if borne:
+            await _refuse_last_copy(view, views)
         before = await own_parameters(view)
         reporter.progress(f"restarting {view.address}")
         if own_ways and at in own_ways:
@@ -109,9 +124,9 @@ async def restart_remote(
             await _shut_down(view.address)
         new = await _wait_for_restart(view)
         if at not in of_apps:
-            await wait_healthy(servers)
+            await wait_healthy(servers, borne=borne)
             await wait_out_leases(at)
-        views = await wait_healthy(dict.fromkeys([*servers, at]))
+        views = await wait_healthy(dict.fromkeys([*servers, at]), borne=borne)
 
         restarted.append(new)
         version = new.version
@@ -121,10 +136,36 @@ async def restart_remote(
 
     versions = " and ".join(sorted({view.version for view in restarted}, key=numbers_of))
     share = "all" if len(restarted) == process_count else f"{len(restarted)} of"
+    state = "still has troubles" if count_problems(views) else "is healthy"
     reporter.note(
-        f"{share} {process_count} processes have restarted, and the cluster is healthy (version {versions})"
+        f"{share} {process_count} processes have restarted, and the cluster {state} (version {versions})"
     )
     return 0
+
+
+async def _lasting_problems(address: Address, reporter: Reporter) -> Counter[ProblemKind]:
+    """Waits until all members answer, and a while for their health. Raises Unhealthy."""
+    reporter.progress("waiting until the cluster is healthy")
+    _, seen = await discover(address)
+    of_apps = app_routers(seen)
+    servers = [each for each in seen if each not in of_apps]
+    await wait_healthy(servers, only_answers=True)
+
+    try:
+        await wait_healthy(servers, limit_s=SETTLE_S)
+    except Unhealthy as error:
+        reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
+        return count_problems(await wait_healthy(servers, only_answers=True))
+    return Counter()
+
+
+async def _refuse_last_copy(view: NodeView, views: Mapping[Address, NodeView]) -> None:
+    """In an unhealthy cluster, a replica need not be able to take over, and a primary need not have data."""
+    linked = (each for each in views.values() if each.role == "replica" and each.link_up)
+    able = [each for each in linked if not majority_problem(each.info) and await is_in_sync(each)]
+    await refuse_data_loss(view, able, str(view.address))
+    if view.role == "replica" and view.keys and not is_led(view, views):
+        raise Failed(f"{view.address} may have its shard's only copy, so it stays: see grapevine status")
 
 
 async def _shut_down(address: Address) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -12,7 +12,7 @@ import trio
 from client.call import call_ok
 from client.connection import TIMEOUT_MS
 from client.errors import Failed, Obstacle, obstacle_of
-from client.inspection.health import HEALTH, find_troubles
+from client.inspection.health import HEALTH, find_troubles, judge
 from client.inspection.member_health import ProblemKind, disk_failure
 from client.inspection.node_view import NodeView, observe_all
 from client.settings import as_dict
@@ -22,6 +22,7 @@ from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
 POLL_S: Final = 0.2
 HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
 DISK_S: Final = 10.0  # for a node to try its disk again; after that only an operator can help
+SETTLE_S: Final = 10.0  # for troubles to pass by themselves, before a restart may be their remedy
 END_S: Final = 600.0  # for a process to save its data and end
 LOADS_MAX: Final = 6  # by one member in one wait; a start can take two: its files, then a full sync
 RESTARTS_MAX: Final = 3  # of one member in one wait; with more, it keeps crashing
@@ -90,6 +91,7 @@ async def wait_healthy(
     *,
     limit_s: float | None = None,
     only_answers: bool = False,
+    borne: Counter[ProblemKind] | None = None,
 ) -> dict[Address, NodeView]:
     """Waits until every shard takes writes and each replica could take over. Returns their views.
 
@@ -98,6 +100,7 @@ async def wait_healthy(
         check: called before each poll; it may raise.
         limit_s: None for HEALTHY_S.
         only_answers: any state will do.
+        borne: so many problems of each kind may stay (`count_problems`).
     Raises:
         Unhealthy: not in time.
     """
@@ -112,7 +115,7 @@ async def wait_healthy(
         seen = {at: view for at, view in seen.items() if isinstance(view, str) or not view.removed} or seen
         views = {at: view for at, view in seen.items() if isinstance(view, NodeView)}
         troubles = find_troubles(seen, kinds)
-        if not troubles:
+        if not troubles or (borne and count_problems(seen) <= borne):
             return views
         if loading.sees_progress(seen):
             deadline_s = trio.current_time() + limit_s
@@ -121,6 +124,11 @@ async def wait_healthy(
         if trio.current_time() > min(deadline_s, disks_worked_s + DISK_S):
             raise Unhealthy(troubles)
         await trio.sleep(POLL_S)
+
+
+def count_problems(seen: Mapping[Address, NodeView | str]) -> Counter[ProblemKind]:
+    """By kind and not by member, because a failover moves them."""
+    return Counter(each.kind for each in judge(seen, HEALTH))
 
 
 def is_loading(view: NodeView | str) -> bool:
@@ -141,6 +149,11 @@ async def is_in_sync(replica: NodeView) -> bool:
     """Whether the voters count this replica as one that could take over."""
     info = parse_info(await call_ok(replica.address, "INFO", "cluster"), replica.address)
     return replica.id in info.get("grapevine_in_sync", "").split(",")
+
+
+def is_led(replica: NodeView, views: Mapping[Address, NodeView]) -> bool:
+    """Whether its primary has slots and keys."""
+    return any(each.id == replica.primary_id and each.owned and each.keys for each in views.values())
 
 
 def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> str:

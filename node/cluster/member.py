@@ -92,6 +92,7 @@ class ClusterMember:
         fields: list[tuple[str, object]] = [
             ("grapevine_gossip_sealed", int(statistics.sealed)),
             ("grapevine_gossip_accepts_plain", int(statistics.accepts_plain)),
+            ("grapevine_gossip_keys", ",".join(self.service.keyring.ids)),
             ("grapevine_gossip_awareness", statistics.awareness),
             ("grapevine_gossip_bytes_sent", statistics.bytes_out),
         ]

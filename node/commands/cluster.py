@@ -159,7 +159,7 @@ def _inner_audited(words: Sequence[bytes]) -> Sequence[bytes] | None:
             return spec.audited(words[1:])
         case b"config", b"set" | b"local":
             return [words[0], *parameter_values(words[1:])]
-        case b"config", b"reset":
+        case b"config", b"reset" | b"reload":
             return words
         case b"config", b"write":  # the SET that follows has the values
             return [word.partition(b"=")[0] for word in words]

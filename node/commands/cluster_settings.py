@@ -17,7 +17,7 @@ from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.configuration import change, get, pairs_of, set_error
 from node.commands.node_settings import check_change, keep_change
 from node.config.cluster_parameters import shared_parameter, why_not_shared
-from node.config.config import SetError
+from node.config.config import ConfigError, SetError
 from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
@@ -31,7 +31,9 @@ if TYPE_CHECKING:
     from node.cluster.settings import ClusterSettings, Outcome
     from node.engine.requests.session import Session
 
-USAGE: Final = "SET name value ..., RESET name ..., GET, USED pattern ... or LOCAL name value ..."
+USAGE: Final = (
+    "SET name value ..., RESET name ..., GET, USED pattern ..., LOCAL name value ... or RELOAD name ..."
+)
 
 
 def cluster_config(session: Session, args: list[bytes]) -> Reply:
@@ -47,6 +49,8 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         the cluster's settings.
     LOCAL name value ...
         CONFIG SET for this process alone, also if it is a proxy.
+    RELOAD name ...
+        this process takes these parameters from its file, as a restart would.
     USED pattern ...
         CONFIG GET for this process, also if it is a proxy.
     CONFIGURED name ...
@@ -68,12 +72,12 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         `spread-databases`, or its own one; '' if it can.
     """
     word, rest = args[2].lower(), args[3:]
-    if word in (b"set", b"local", b"reset") and rest:
+    if word in (b"set", b"local", b"reset", b"reload") and rest:
         _admit(session, "config|set", rest)
         if not session.may_block:
             raise CommandError("ERR GRAPEVINE CONFIG cannot change parameters in a script or a transaction")
-        if word == b"local":
-            return change(session, args[1:])
+        if word in (b"local", b"reload"):
+            return change(session, args[1:]) if word == b"local" else _reload(session, rest)
         if _is_stand_alone(session):
             _admit(session, "config|rewrite", [])
             return keep_change(session, pairs_of(rest) if word == b"set" else _resets(rest))
@@ -104,6 +108,20 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     if word == b"objection" and len(rest) <= 1:
         return _objection(session, shown(rest[0]) if rest else None)
     raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
+
+
+def _reload(session: Session, names: list[bytes]) -> Reply:
+    if len(names) > len(BY_ANY_NAME):
+        raise CommandError("ERR too many parameters")
+
+    settings = _settings(session).applied.decided.values()
+    try:
+        process_of(session).config.reload(map(shown, names), settings)
+    except SetError as error:
+        raise set_error(error) from None
+    except ConfigError as error:
+        raise CommandError(f"ERR {str(error).partition('\n')[0]}") from None
+    return OK
 
 
 def _write(session: Session, words: list[bytes]) -> Reply:

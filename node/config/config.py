@@ -469,6 +469,43 @@ class Config:
         self.hold({name: HeldValue(value, "file")})
         return True
 
+    def reload(self, names: Iterable[str], settings: Mapping[str, str]) -> None:
+        """Takes these parameters from the file as a restart would: all of them or none.
+
+        Args:
+            settings: the cluster's, which override the file.
+        Raises:
+            ConfigError: the file cannot be used.
+            SetError: as `set_many`.
+        """
+        problems: dict[str, str] = {}
+        reader = self._reread(self._read_file().lines, problems)
+        if problems:
+            raise ConfigError("\n".join(problems.values()))
+
+        own: dict[str, Value] = {}
+        for spelled in names:
+            parameter = BY_ANY_NAME.get(spelled.lower())
+            if parameter is None:
+                raise SetError(spelled, "unknown", unknown=True)
+            if not parameter.runtime:
+                raise SetError(spelled, "can't set immutable config")
+            name = parameter.name
+            own[name] = (
+                self.from_cluster(name, None).value if name in self.on_command_line else reader._values[name]
+            )
+
+        values = {name: HeldValue(value, "file") for name, value in own.items() if name not in settings}
+        for name in own.keys() & settings.keys():
+            with _refusing(name):
+                value = HeldValue(BY_ANY_NAME[name].kind.parse(settings[name], own[name]), "cluster")
+            if value != self.held(name):
+                values[name] = value
+
+        self.hold(values)
+        self._in_file |= {name: value for name, value in own.items() if name in settings}
+        self.given |= reader.given & own.keys()
+
     def check(self, values: Mapping[str, HeldValue]) -> None:
         """Runs the checks of `require` on parsed values, by the parameters' main names. Nothing changes.
 
@@ -566,13 +603,17 @@ class Config:
         if name in self.on_command_line:
             return self.from_cluster(name, None)
 
+        lines = [] if self.file is None else _without(self._read_file().lines, [name])
+        return HeldValue(self._reread(lines, {})._values[name], "file")
+
+    def _reread(self, lines: Sequence[str], problems: dict[str, str]) -> Config:
+        """What a start without a command line would make of these lines of `file`."""
         reader = Config()
         reader._include_from = self._started_in
-        if self.file is not None:
-            reader._load_lines(_without(self._read_file().lines, [name]), str(self.file), {}, 0)
-        if name not in reader.given and name in self._presets:
+        reader._load_lines(lines, str(self.file), problems, 0)
+        for name in self._presets.keys() - reader.given:
             reader._load_value(name, self._presets[name], "default", {})
-        return HeldValue(reader._values[name], "file")
+        return reader
 
     def check_file(self) -> None:
         """Raises as `rewrite` if `file` cannot be replaced."""

@@ -299,10 +299,13 @@ class Workstation:
 
     @contextmanager
     def losing_no_write(self, *routers):
+        """Yields a list, which gets the writer's report at the end."""
+        reports = []
         with self._start(self._client("write", 0, routers), stdin=-1, stdout=-1) as writer:
             assert writer.stdout.readline() == "writing\n"
-            yield
+            yield reports
             report = writer.communicate()[0]
+        reports.append(report)
         print(report)
         assert report.endswith("lost: []\n")
         assert not report.startswith("0 ")

@@ -110,7 +110,7 @@ def test_from_one_redis_to_a_larger_cluster(site):
         check()
 
         station.describe(cluster_file("several-machines", "Metrics"))
-        assert "parameters: http-port '0' -> '9121'" in station.run(APPLY)
+        assert "http-port '0' -> '9121'" in station.run(APPLY)
         check()
         ((targets,),) = (
             each.values() for each in json.loads((station.home / "cluster.targets.json").read_text())
@@ -122,7 +122,7 @@ def test_from_one_redis_to_a_larger_cluster(site):
 
         before = station.run("ssh 10.0.0.2 readlink /opt/grapevine").strip()
         station.rebuild_wheel()
-        assert "all 10 processes have restarted" in station.run(APPLY)
+        assert station.run(APPLY).count(" restarted\n") == 10
         check()
         running = station.run("ssh 10.0.0.2 ps -e -o args", quiet=True)
         assert (running.count(" /opt/grapevine-"), running.count(before)) == (3, 0), running
@@ -154,7 +154,10 @@ def test_it_is_killed_at_each_step(site):
 
         # A parameter, a further node on each machine, and a new machine in place of the witness.
         station.describe(
-            machines=["10.0.0.1", "10.0.0.2", "10.0.0.5"], witnesses=None, shards=2, parameters={"hz": 7}
+            machines=["10.0.0.1", "10.0.0.2", "10.0.0.5"],
+            witnesses=None,
+            shards=2,
+            parameters={"tcp-backlog": 600},
         )
         assert station.apply_with_kills(APPLY, some_s) >= 7
         check()
@@ -255,7 +258,7 @@ def test_what_cannot_work_is_refused_before_any_change(site):
     assert "could not find the cluster" in refusal(machines=["10.0.0.4"], witnesses=THREE[1:], replicas=0)
 
     station.run("grapevine config set timeout 5")
-    assert "grapevine config reset --file cluster.toml timeout" in refusal()
+    assert "setting timeout '5' overrides '300' of the file" in refusal()
     station.run("grapevine config reset timeout; mv cluster lost")
     assert "--fetch" in refusal(shards=2)
     for each in THREE:  # as under 0.13

@@ -4,46 +4,87 @@ Each step is a series of small effects, so a run can end between any two. A step
 operation needs, and `check` asserts what must hold at every moment.
 """
 
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from client.topology import Address
 from deploy.apply import steps
-from deploy.apply.facts import Cluster, Fleet, Goal, Host, Process, Source, Unit
+from deploy.apply.facts import GOSSIP_KEYS, Change, Cluster, Fleet, Goal, Host, Process, Source, Unit
+from deploy.apply.generations import Generation, Standing, following, newest, standing
+from deploy.apply.user_drift import FileUsers, User, user_changes
 from deploy.machines.layout import Layout, Member
 from gossip.shape import Shape
+
+BROKEN = -1  # a revision with which no process starts
+HARMFUL = 9  # a value with which a node takes no write, and so no slot
+
+
+class Stuck(Exception):
+    """A step has failed."""
 
 
 @dataclass
 class Wish:
-    """A file. `revision` stands for its parameters and its wheel."""
+    """A file and its secrets.
+
+    `revision` stands for its wheel and the parameters that need a restart, and `value` for the others.
+    """
 
     layout: Layout
     shape: Shape
     revision: int = 0
     source_host: str = ""
     has_source: bool = False
+    value: int = 0
+    password: int = 0
+    keys: tuple[str, ...] = ("key",)
 
     @cached_property
     def members(self):
         return self.layout.members({host: host for host in self.layout.hosts})
 
-    def goal(self, *, switches):
-        return Goal(self.members, self.shape, self.source_host, switches and self.has_source)
+    def goal(self, *, switches, resets=False):
+        return Goal(self.members, self.shape, self.source_host, switches and self.has_source, resets)
+
+
+@dataclass(frozen=True)
+class Files:
+    """`start`: what a process reads only then."""
+
+    start: tuple
+    value: int
+    password: int
+    keys: tuple[str, ...]
 
 
 @dataclass
 class Installed:
+    """`loaded`: what its process has; None while it has none."""
+
     member: Member
-    files: tuple
-    started_with: tuple | None = None
+    files: Files
+    loaded: Files | None = None
     is_removed: bool = False
+
+
+@dataclass
+class Directory:
+    """A workstation's. `last`: what a run has last written into it."""
+
+    last: Wish | None = None
+    folders: set[str] = field(default_factory=set)
+    generation: Generation | None = None
+
+    def copy(self):
+        return replace(self, folders=set(self.folders))
 
 
 @dataclass
 class World:
     installed: dict[Address, Installed] = field(default_factory=dict)
-    folders: set[str] = field(default_factory=set)
+    directory: Directory = field(default_factory=Directory)  # of the workstation that is in use
+    held: dict[str, Directory] = field(default_factory=dict)  # the state on each host
     off: set[str] = field(default_factory=set)
     members: dict[Address, Member] = field(default_factory=dict)
     copies: set[Address] = field(default_factory=set)  # the nodes with a role
@@ -52,11 +93,14 @@ class World:
     follow_mode: str = "none"
     has_keys: bool = False
     source: Source = Source.NONE
+    setting: int | None = None  # overrides the files' value
+    stored_password: int | None = None  # and their password
+    could_vote: bool = False  # when the run began
     restarts: int = 0
 
     def answers(self, at):
         unit = self.installed.get(at)
-        return at.host not in self.off and unit is not None and unit.started_with is not None
+        return at.host not in self.off and unit is not None and unit.loaded is not None
 
     def on(self, host):
         return {at: each for at, each in self.installed.items() if at.host == host}
@@ -69,40 +113,101 @@ class World:
         assert all(at in self.installed or at.host in self.off for at in self.copies), "a copy is deleted"
         assert self.source is not Source.SILENT or self.has_keys, "the source has stopped before its copy"
 
+        # A process may start from its files at any moment.
+        units = [
+            self.installed[at] for at in self.members if at in self.installed and at.host not in self.off
+        ]
+        rings = {each.keys for unit in units for each in (unit.files, unit.loaded) if each}
+        assert all(one[0] in other for one in rings for other in rings), "members cannot read each other"
+
+    def hosts_with(self, revision):
+        return {at.host for at, each in self.installed.items() if each.files.start[0] == revision}
+
+    def passwords(self):
+        """Those that the running members ask for."""
+        own = {self.installed[at].loaded.password for at in self.members if self.answers(at)}
+        return own if self.stored_password is None else {self.stored_password}
+
+    # --- the hosts' state
+
+    def _reached(self, wish):
+        return [host for host in {*wish.layout.hosts, *self.directory.folders} if host not in self.off]
+
+    def _generations(self, wish):
+        return [self.held[host].generation for host in self._reached(wish) if host in self.held]
+
+    def is_older(self, wish):
+        return standing(self.directory.generation, self._generations(wish)) is not Standing.CURRENT
+
+    def fetch(self, wish):
+        latest = newest(self.directory.generation, self._generations(wish))
+        self.directory = next(each for each in self.held.values() if each.generation == latest).copy()
+
+    def begin(self, wish):
+        """What a run writes before its first step."""
+        self.could_vote = self.is_formed and self.has_majority()
+        directory = self.directory
+        directory.generation = following(directory.generation, self._generations(wish), repr(wish), "name")
+        directory.last = wish
+        directory.folders |= wish.layout.hosts.keys()
+        self.held |= {host: directory.copy() for host in self._reached(wish) if host in wish.layout.hosts}
+
     # --- looking
 
     def look(self, wish):
-        hosts = {host: self._host(host, wish) for host in (*wish.layout.hosts, *sorted(self.folders))}
-        source = self.source if wish.has_source else Source.NONE
-        if not (self.is_formed and any(map(self.answers, self.members))):
-            return Fleet(hosts, source=source)
+        is_seen = self.is_formed and any(map(self.answers, self.members))
+        names = (*wish.layout.hosts, *sorted(self.directory.folders))
+        hosts = {host: self._host(host, wish, is_seen) for host in names}
+        fleet = Fleet(hosts, source=self.source if wish.has_source else Source.NONE, keys=wish.keys)
+        if not is_seen:
+            return fleet
 
         members = {
             at: Process(each.kind, self.answers(at), each.is_on_voting_host)
             for at, each in self.members.items()
         }
         trouble = "" if self.has_majority() else "no majority"
-        return Fleet(hosts, Cluster(members, self.shape, trouble, self.follow_mode, self.has_keys), source)
+        cluster = Cluster(members, self.shape, trouble, self.follow_mode, self.has_keys)
+        settings = [] if self.setting in (None, wish.value) else [value_change(self.setting, wish.value)]
+        return replace(fleet, cluster=cluster, settings=settings, users=self._users(wish))
 
-    def _host(self, host, wish):
+    def _users(self, wish):
+        earlier = {each.files.password for at, each in self.installed.items() if at.host not in self.off}
+        earlier.add(self.directory.last.password)
+        present = [users_with(each).by_name for each in self.passwords()]
+        return list(user_changes(present, users_with(wish.password), list(map(users_with, earlier))))
+
+    def _host(self, host, wish, is_seen):
         if host in self.off:
             return Host(host, "it is off", is_off=True)
 
         wanted = {each.address: files_of(each, wish) for each in wish.members if each.address.host == host}
         here = self.on(host)
-        units = [
-            Unit(
-                each.member.unit, each.member.kind, at, self.answers(at), self.answers(at),
-                self.answers(at) and each.started_with != wanted.get(at),
-                each.is_removed and self.answers(at),
-            )
-            for at, each in here.items()
-        ]  # fmt: skip
+        units = [self._unit(at, wanted.get(at), wish, is_seen) for at in here]
         differs = any(at not in here or here[at].files != files for at, files in wanted.items())
         differs |= bool(wanted) and any(
             each.member.kind == "router" for at, each in here.items() if at not in wanted
         )
         return Host(host, differences=["configuration"] * differs, units=units)
+
+    def _unit(self, at, wanted, wish, is_seen):
+        installed = self.installed[at]
+        member, loaded = installed.member, installed.loaded
+        if loaded is None:
+            return Unit(member.unit, member.kind, at, runs=False, answers=False)
+
+        changes = []
+        if wanted and is_seen and at in self.members:
+            changes += [value_change(loaded.value, wanted.value)] * (loaded.value != wanted.value)
+            changes += [Change(GOSSIP_KEYS, repr(loaded.keys), repr(wanted.keys))] * (
+                loaded.keys != wanted.keys
+            )
+        elif is_seen and at in self.members and loaded.value > wish.value:
+            changes.append(value_change(loaded.value, wish.value))
+        return Unit(
+            member.unit, member.kind, at, is_stale=wanted is None or loaded.start != wanted.start,
+            is_removed=installed.is_removed, changes=tuple(changes), keys=loaded.keys,
+        )  # fmt: skip
 
     # --- acting
 
@@ -111,8 +216,19 @@ class World:
         match step:
             case steps.Provision(host):
                 yield from self._provision(host, wish)
-            case steps.Restart():
-                yield from self._restart(wish)
+            case steps.Reload():
+                yield from self._reload(step, wish)
+            case steps.Relieve(addresses):
+                yield from self._relieve(addresses, wish)
+            case steps.Restart(addresses):
+                yield from self._restart(addresses, wish)
+            case steps.SetUsers((change,)):
+                assert self.has_majority()
+                self.stored_password = int(change.command[-1].removeprefix("#"))
+            case steps.ResetSettings():
+                values = {self.installed[at].loaded.value for at in self.members if self.answers(at)}
+                assert values == {wish.value}, "a member falls back on an old value"
+                self.setting = None
             case steps.RemoveHost(host):
                 yield from self._remove({at for at in self.members if at.host == host}, wish)
             case steps.RemoveNodes(addresses):
@@ -128,7 +244,7 @@ class World:
                     yield
             case steps.DropFolder(host):
                 assert host in self.off or not self.on(host), "a host is forgotten with its processes"
-                self.folders.remove(host)
+                self.directory.folders.remove(host)
             case steps.Scale():
                 yield from self._reshape(set(), wish)
             case _:
@@ -144,33 +260,53 @@ class World:
             del self.installed[at]
             yield
         for at, member in wanted.items():
-            unit = self.installed.setdefault(at, Installed(member, ()))
+            unit = self.installed.setdefault(at, Installed(member, files_of(member, wish)))
             unit.member = member
             unit.files = files_of(member, wish)
         yield
         for at in wanted:
             if not self.answers(at):
+                if self.could_vote:
+                    assert self.passwords() == {wish.password}, "clients get in at some members only"
                 self._start(at)
                 yield
 
     def _start(self, at):
         unit = self.installed[at]
-        unit.started_with = unit.files
+        if unit.files.start[0] == BROKEN:
+            raise Stuck
+        unit.loaded = unit.files
         if not unit.is_removed:
             self.members[at] = unit.member
 
-    def _restart(self, wish):
+    def _reload(self, step, wish):
+        names = {each.name for each in step.changes}
+        for at in step.addresses:
+            unit = self.installed[at]
+            assert unit.files == files_of(unit.member, wish), "it reloads its old files"
+            if "value" in names:
+                unit.loaded = replace(unit.loaded, value=unit.files.value)
+            if GOSSIP_KEYS in names:
+                unit.loaded = replace(unit.loaded, keys=unit.files.keys)
+            yield
+
+    def _relieve(self, addresses, wish):
+        for at in addresses:
+            self.installed[at].loaded = replace(self.installed[at].loaded, value=wish.value)
+            yield
+
+    def _restart(self, addresses, wish):
         assert self.is_formed
-        for member in wish.members:
-            at = member.address
-            if self.answers(at) and self.installed[at].started_with != files_of(member, wish):
-                voters = [at for at, each in self.members.items() if each.is_on_voting_host]
-                assert [at for at in voters if not self.answers(at)] == [], "a member is down"
-                self.installed[at].started_with = None
-                self.restarts += 1
-                yield
-                self._start(at)
-                yield
+        for at in addresses:
+            unit = self.installed[at]
+            assert unit.files == files_of(unit.member, wish), "it restarts with its old files"
+            voters = [at for at, each in self.members.items() if each.is_on_voting_host]
+            assert [at for at in voters if not self.answers(at)] == [], "a member is down"
+            unit.loaded = None
+            self.restarts += 1
+            yield
+            self._start(at)
+            yield
 
     def _remove(self, leaving, wish):
         assert self.is_formed
@@ -187,6 +323,9 @@ class World:
         nodes = [at for at, each in self.members.items() if each.kind == "node" and at not in leaving]
         able = sorted(filter(self.answers, nodes))
         assert len(able) >= wish.shape.nodes, "the shape lacks nodes"
+        if self.could_vote and wish.value != HARMFUL and all(map(self.answers, leaving)):
+            assert all(self.installed[at].loaded.value != HARMFUL for at in able), "it scales before it mends"
+
         self.is_formed = True
         self.shape = None
         yield
@@ -215,9 +354,19 @@ class World:
     def recover(self):
         """What systemd does by itself: it starts a process that a restart has ended."""
         for at, unit in self.installed.items():
-            if at in self.members and unit.started_with is None and at.host not in self.off:
-                self._start(at)
+            if at in self.members and unit.loaded is None and at.host not in self.off:
+                with suppress(Stuck):
+                    self._start(at)
 
 
 def files_of(member, wish):
-    return wish.revision, member.local_port, member.is_on_voting_host, member.own_port
+    start = wish.revision, member.local_port, member.is_on_voting_host, member.own_port
+    return Files(start, wish.value, wish.password, wish.keys)
+
+
+def value_change(before, after):
+    return Change("value", str(before), str(after), needs_room=after > before, relieves=after < before)
+
+
+def users_with(password):
+    return FileUsers({"default": User(frozenset({f"#{password}"}), ())}, describes_default=False)

@@ -2,6 +2,7 @@
 
 import zipfile
 from dataclasses import replace
+from functools import partial
 
 import pytest
 import trio
@@ -13,6 +14,7 @@ from client.topology import Address
 from deploy.apply import look
 from deploy.apply.cluster_file import read_cluster_file
 from deploy.apply.facts import Host, Unit
+from deploy.apply.harms import harms_by_files, harms_to_members
 from node.version import GRAPEVINE_VERSION
 from tests.cluster.local import running_cluster
 
@@ -31,8 +33,8 @@ def seen(tmp_path_factory):
         yield trio.run(members_at, Address("127.0.0.1", cluster.ports[0]))
 
 
-def described(folder, parameters="", version=""):
-    lines = ['machines = ["10.0.0.1"]', "shards = 1", "replicas = 0"]
+def described(folder, parameters="", version="", shards=1):
+    lines = ['machines = ["10.0.0.1"]', f"shards = {shards}", "replicas = 0"]
     if version:
         zipfile.ZipFile(folder / f"grapevine_cache-{version}-x.whl", "w").close()
         lines.append(f'wheel = "grapevine_cache-{version}-x.whl"')
@@ -46,16 +48,40 @@ def described(folder, parameters="", version=""):
 )
 def test_a_copy_counts_by_the_files_that_its_next_start_loads(seen, tmp_path, parameters, is_lost):
     primary = next(each for each in seen.values() if each.owned)
-    cluster = trio.run(look._cluster_at, primary, described(tmp_path, parameters).shared)
+    cluster = trio.run(look._cluster_at, primary, seen, described(tmp_path, parameters).shared)
     assert cluster.members[primary.address].is_only_copy == is_lost
 
 
-@pytest.mark.parametrize(("maxmemory", "evicts"), [("2gb", False), ("2mb", True)])
-def test_a_limit_below_the_data_is_a_harm(seen, tmp_path, maxmemory, evicts):
-    before = described(tmp_path, 'maxmemory = "1gb"').shared
-    after = described(tmp_path, f'maxmemory = "{maxmemory}"').shared
-    harms = trio.run(look._harms, before, after, seen)
+@pytest.mark.parametrize(
+    ("maxmemory", "settings", "evicts"),
+    [("2gb", {}, False), ("3mb", {}, True), ("3mb", {"maxmemory": "1000000000"}, True)],
+)
+def test_a_limit_below_the_members_data_is_a_harm(seen, tmp_path, maxmemory, settings, evicts):
+    file = described(tmp_path, f'maxmemory = "{maxmemory}"\nmaxmemory-policy = "allkeys-lru"')
+    harms = trio.run(partial(harms_to_members, file, seen, settings, grows_first=False))
     assert any(each.destroys for each in harms) == evicts
+
+
+@pytest.mark.parametrize("grows_first", [False, True])
+def test_a_lower_limit_counts_with_the_shards_that_come_before_it(seen, tmp_path, grows_first):
+    file = described(tmp_path, 'maxmemory = "3mb"\nmaxmemory-policy = "allkeys-lru"', shards=4)
+    harms = trio.run(partial(harms_to_members, file, seen, {}, grows_first=grows_first))
+    assert any(each.destroys for each in harms) != grows_first
+
+
+@pytest.mark.parametrize(
+    ("parameters", "is_stopped", "harm"),
+    [
+        ('maxmemory = "1mb"', True, "may evict keys at their start"),
+        ('maxmemory = "1mb"', False, None),
+        ('maxmemory = "2gb"', True, None),
+        ("databases = 2", False, "databases 2 and above"),
+    ],
+)
+def test_the_installed_file_tells_what_no_member_can(tmp_path, parameters, is_stopped, harm):
+    before = described(tmp_path, 'maxmemory = "1gb"').shared
+    found = harms_by_files(before, described(tmp_path, parameters).shared, is_stopped=is_stopped)
+    assert [harm in each.text and each.destroys for each in found] == [True] * bool(harm)
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import math
 from collections import Counter
+from contextlib import suppress
 from dataclasses import replace
 from random import Random
 
@@ -9,13 +10,14 @@ import pytest
 
 from client.topology import Address
 from deploy.apply.facts import Host, Source
-from deploy.apply.planner import make_plan
-from deploy.apply.steps import Restart, Scale, StopSource, Switch
+from deploy.apply.planner import Plan, make_plan
+from deploy.apply.steps import Scale, StopSource, Switch
 from deploy.machines.layout import Layout
 from gossip.shape import Shape
-from tests.deploy.apply.fleet import Wish, World, files_of
+from tests.deploy.apply.fleet import BROKEN, HARMFUL, Stuck, Wish, World, files_of
 
 HOSTS = [f"10.0.0.{number}" for number in range(1, 10)]
+OLDER = "an older copy"
 
 
 def wish_for(machines, shards=1, replicas=1, witnesses=(), apps=(), routers=1, **more):
@@ -27,15 +29,18 @@ def wish_for(machines, shards=1, replicas=1, witnesses=(), apps=(), routers=1, *
     )
 
 
-def plan_for(world, wish, *, switches=False):
-    return make_plan(wish.goal(switches=switches), world.look(wish))
+def plan_for(world, wish, *, switches=False, resets=False):
+    return make_plan(wish.goal(switches=switches, resets=resets), world.look(wish))
 
 
-def run(world, wish, *, switches=False, effects_max=math.inf):
-    """Returns the plan, or None after an interruption."""
-    plan = plan_for(world, wish, switches=switches)
+def run(world, wish, *, switches=False, resets=False, effects_max=math.inf):
+    """Returns the plan, or None after an interruption. Raises Stuck."""
+    if world.is_older(wish):
+        return Plan(refusals=[OLDER])
+    plan = plan_for(world, wish, switches=switches, resets=resets)
     if not plan.refusals:
-        world.folders |= wish.layout.hosts.keys()
+        world.begin(wish)
+
     effects = (effect for step in plan.steps for effect in world.effects(step, wish))
     for count, _ in enumerate(effects):
         world.check()
@@ -43,8 +48,12 @@ def run(world, wish, *, switches=False, effects_max=math.inf):
             return None
 
     if any(isinstance(each, Scale) and each.forms for each in plan.steps):
-        return run(world, wish, switches=switches, effects_max=effects_max)
+        return run(world, wish, switches=switches, resets=resets, effects_max=effects_max)
     return plan
+
+
+def names(plan):
+    return [type(each).__name__ for each in plan.steps]
 
 
 def made(wish, **facts):
@@ -65,61 +74,218 @@ def edited(wish, rng):
             parts[name].append(host)
 
     numbers = {"shards": wish.shape.shards, "replicas": wish.shape.replicas, "routers": layout.routers}
-    numbers |= {"revision": wish.revision}
-    numbers[rng.choice([*numbers])] = rng.randint(1, 3)
+    numbers |= {"revision": wish.revision, "value": wish.value, "password": wish.password}
+    for name in rng.sample([*numbers], 2):
+        numbers[name] = rng.choice([1, 2, 3, HARMFUL] if name == "value" else [1, 2, 3])
     parts["machines"] = parts["machines"] or [*layout.zones]
     parts["witnesses"] = [each for each in parts["witnesses"] if each not in parts["machines"]]
-    return wish_for(**parts, **numbers, source_host=wish.source_host, has_source=wish.has_source)
+    more = {"source_host": wish.source_host, "has_source": wish.has_source, "keys": wish.keys}
+    return wish_for(**parts, **numbers, **more)
+
+
+def next_keys(keys):
+    """The stages of `--rotate gossip-key`."""
+    if len(keys) == 1:
+        return keys[0], f"{keys[0]}+"
+    return keys[::-1] if keys[0] < keys[1] else keys[:1]
 
 
 def assert_matches(world, wish):
     wanted = {
         each.address: files_of(each, wish) for each in wish.members if each.address.host not in world.off
     }
-    running = {
-        at: each.started_with for at, each in world.installed.items() if at.host in world.folders - world.off
-    }
-    assert running == wanted
+    folders = world.directory.folders
+    here = {at: each for at, each in world.installed.items() if at.host in folders - world.off}
+    assert {at: each.files for at, each in here.items()} == wanted
+    assert {at: replace(each.loaded, password=wish.password) for at, each in here.items()} == wanted
+    assert (world.passwords(), world.setting in (None, wish.value)) == ({wish.password}, True)
     assert {
         at for at in world.members if at.host not in world.off & wish.layout.hosts.keys()
     } == wanted.keys()
-    assert (world.shape, world.folders) == (wish.shape, wish.layout.hosts.keys())
+    assert (world.shape, folders) == (wish.shape, wish.layout.hosts.keys())
+
+
+class Team:
+    """Two workstations that take turns with one cluster. `wish`: the last file that was applied whole."""
+
+    def __init__(self, rng, seen):
+        self.rng, self.seen = rng, seen
+        self.wish = wish_for(HOSTS[:3], apps=HOSTS[-1:])
+        self.world = World()
+        self.other = None  # the directory of the workstation that is not in use
+        if rng.random() < 0.3:
+            self.wish = replace(self.wish, has_source=True, source_host=rng.choice([HOSTS[-1], ""]))
+            self.world.source = Source.WRITABLE
+
+    def change_places(self):
+        world = self.world
+        latest = world.directory
+        world.directory, self.other = self.other or latest.copy(), latest
+
+        own = world.directory.last
+        if own != latest.last:
+            assert run(world, edited(own, self.rng)).refusals == [OLDER]
+            self.seen["older"] += 1
+            world.fetch(own)
+
+    def give_up(self, wish, *, switches):
+        """The user interrupts this file, or it fails."""
+        with suppress(Stuck):
+            run(self.world, wish, switches=switches, effects_max=self.rng.randrange(20))
+
+    def apply(self, wish, *, switches):
+        """Returns whether that has worked, through any number of interruptions."""
+        world, rng, seen = self.world, self.rng, self.seen
+        first = plan_for(world, wish, switches=switches)
+        seen.update(names(first))
+        resets = any("--reset" in each for each in first.refusals)
+        while not (plan := run(world, wish, switches=switches, resets=resets, effects_max=rng.randrange(40))):
+            seen["interrupted"] += 1
+            if rng.random() < 0.5:
+                world.recover()
+
+        seen.update(names(plan))
+        seen["refused"] += bool(plan.refusals)
+        if not plan.refusals:
+            self.wish = wish
+            assert plan_for(world, wish, switches=switches).steps == []
+            if not plan.waiting:
+                assert_matches(world, wish)
+        return not plan.refusals
+
+    def take_turn(self, *, is_settled):
+        """Returns whether the hosts match the last file."""
+        world, rng = self.world, self.rng
+        switches = rng.random() < 0.3
+        if world.shape and rng.random() < 0.5:
+            self.change_places()
+        if world.shape and rng.random() < 0.1:
+            world.setting, world.stored_password = rng.choice([(7, world.stored_password), (None, 7)])
+
+        wanted = edited(self.wish, rng)
+        if is_settled and world.follow_mode != "following" and rng.random() < 0.3:
+            wanted = replace(wanted, keys=next_keys(wanted.keys))
+        elif world.shape and rng.random() < 0.2:
+            world.off = {rng.choice(HOSTS[:-1])}
+
+        if rng.random() < 0.4:
+            abandoned = replace(edited(self.wish, rng), keys=wanted.keys)
+            self.give_up(
+                replace(abandoned, revision=BROKEN) if rng.random() < 0.3 else abandoned, switches=switches
+            )
+
+        is_settled = self.apply(wanted, switches=switches) and not world.off
+        if world.directory.last:  # the secrets are in the directory, and stay there
+            self.wish = replace(self.wish, keys=world.directory.last.keys)
+        world.off = set()
+        world.recover()
+        return is_settled
 
 
 @pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 320), marks=pytest.mark.long)])
-def test_any_series_of_files_and_interruptions_ends_in_the_last_file(seeds):
+def test_any_series_of_files_workstations_and_interruptions_ends_in_the_last_file(seeds, subtests):
     seen = Counter()
     for seed in seeds:
-        rng = Random(seed)
-        wish = wish_for(HOSTS[:3], apps=HOSTS[-1:])
-        world = World()
-        if rng.random() < 0.3:
-            wish = replace(wish, has_source=True, source_host=rng.choice([HOSTS[-1], ""]))
-            world.source = Source.WRITABLE
-
-        for _ in range(8):
-            wanted = edited(wish, rng)
-            switches = rng.random() < 0.3
-            if world.shape and rng.random() < 0.2:
-                world.off = {rng.choice(HOSTS[:-1])}
-            if rng.random() < 0.3:  # the user gives this file up half way
-                run(world, edited(wish, rng), switches=switches, effects_max=rng.randrange(20))
-            while not (plan := run(world, wanted, switches=switches, effects_max=rng.randrange(40))):
-                seen["interrupted"] += 1
-                if rng.random() < 0.5:
-                    world.recover()
-
-            seen.update(type(each).__name__ for each in plan.steps)
-            seen["refused"] += bool(plan.refusals)
-            if not plan.refusals:
-                wish = wanted
-                assert plan_for(world, wish, switches=switches).steps == [], seed
-                if not plan.waiting:
-                    assert_matches(world, wish)
-            world.off = set()
-            world.recover()
-    assert len(seen.keys() - {"StopSource"}) == 12, seen  # that one needs a fault inside the switch
+        with subtests.test(seed=seed):
+            team, is_settled = Team(Random(seed), seen), False
+            for _ in range(8):
+                is_settled = team.take_turn(is_settled=is_settled)
+    assert len(seen.keys() - {"StopSource"}) == 17, seen  # that one needs a fault inside the switch
     assert seen["refused"] < 3 * len(seeds)
+
+
+@pytest.mark.parametrize("seeds", [range(30), pytest.param(range(30, 500), marks=pytest.mark.long)])
+def test_any_pair_of_edits_can_be_taken_back(seeds):
+    for seed in seeds:
+        rng = Random(seed)
+        wish = wish_for(HOSTS[:4], shards=2, apps=HOSTS[-1:])
+        world = made(wish)
+        wrong = replace(edited(wish, rng), **rng.choice([{"revision": BROKEN}, {"value": HARMFUL}]))
+        with suppress(Stuck):
+            run(world, wrong, effects_max=rng.choice([math.inf, rng.randrange(30)]))
+        assert len(world.hosts_with(BROKEN)) <= 1, seed
+
+        refusals = run(world, wish).refusals
+        if not any("votes: take it out" in each for each in refusals):  # that takes two runs
+            assert not refusals, seed
+            assert_matches(world, wish)
+
+
+def test_a_value_changes_without_a_restart():
+    world = made(wish_for(HOSTS[:3], shards=3))
+    plan = run(world, wish_for(HOSTS[:3], shards=3, value=1))
+    assert (str(plan.steps[3]), len(plan.steps), world.restarts) == (
+        "reload 9 members: value '0' -> '1'",
+        4,
+        0,
+    )
+
+
+def test_one_host_restarts_before_the_others_get_their_files():
+    world = made(wish_for(HOSTS[:2], witnesses=HOSTS[2:3]))
+    plan = plan_for(world, wish_for([*HOSTS[:2], HOSTS[3]], witnesses=HOSTS[2:3], revision=1))
+    assert names(plan) == ["Provision", "Restart", "Provision", "Provision", "Restart", "Provision", "Scale"]
+    assert {each.host for each in plan.steps[1].addresses} == {plan.steps[0].host} == {HOSTS[0]}
+
+
+@pytest.mark.parametrize(("value", "last"), [(2, ["Scale", "Reload"]), (0, ["Reload", "Scale"])])
+def test_a_value_that_needs_room_waits_for_more_shards(value, last):
+    world = made(wish_for(HOSTS[:3], value=1))
+    assert names(plan_for(world, wish_for(HOSTS[:3], shards=2, value=value)))[-2:] == last
+
+
+def test_machines_that_came_with_a_harmful_value_can_leave_with_it():
+    wish = wish_for(HOSTS[:3])
+    world = made(wish_for(HOSTS[:5], value=HARMFUL))
+    assert str(run(world, wish).steps[0]) == "set at once on 2 nodes: value '9' -> '0'"
+    assert_matches(world, wish)
+
+
+def test_a_value_that_costs_the_majority_can_be_taken_back():
+    world = made(wish_for(HOSTS[:3], value=HARMFUL))
+
+    def plan(wish):
+        fleet = world.look(wish)
+        fleet = replace(fleet, cluster=replace(fleet.cluster, no_majority="no majority"))
+        return make_plan(wish.goal(switches=False), fleet)
+
+    assert names(plan(wish_for(HOSTS[:3], shards=2))) == [*["Provision"] * 3, "Reload"]
+    assert plan(wish_for(HOSTS[:3], shards=2, value=HARMFUL)).refusals == ["no majority"]
+
+
+@pytest.mark.parametrize(
+    ("override", "step"), [("setting", "ResetSettings"), ("stored_password", "SetUsers")]
+)
+def test_what_overrides_the_file_is_reset_only_on_request(override, step):
+    wish = wish_for(HOSTS[:3])
+    world = made(wish)
+    setattr(world, override, 7)
+
+    assert "add --reset" in run(world, wish).refusals[0]
+    assert names(run(world, wish, resets=True)) == [step]
+    assert_matches(world, wish)
+
+
+def test_a_stored_password_is_no_override_if_apply_has_set_it():
+    world = made(wish_for(HOSTS[:3]))
+    for password in (1, 2, 0):
+        run(world, wish_for(HOSTS[:3], password=password), effects_max=0)
+        assert not run(world, wish_for(HOSTS[:3], password=password)).refusals
+    assert (world.passwords(), world.restarts) == ({0}, 0)
+
+
+@pytest.mark.parametrize("keys", [("new",), ("new", "key")])
+def test_gossip_keys_that_skip_a_stage_are_refused(keys):
+    world = made(wish_for(HOSTS[:3]))
+    assert "could not talk to" in plan_for(world, wish_for(HOSTS[:3], keys=keys)).refusals[0]
+
+
+def test_no_secret_rotates_while_a_host_is_off():
+    wish = wish_for(HOSTS[:3], apps=HOSTS[3:4])
+    world = made(wish)
+    world.off = {HOSTS[3]}
+    plan = make_plan(replace(wish.goal(switches=False), rotates=True), world.look(wish))
+    assert "would miss the new secret" in plan.refusals[0]
 
 
 def test_only_what_differs_restarts():
@@ -141,8 +307,7 @@ def test_the_host_of_the_source_gets_its_router_only_for_the_switch():
         "following",
     )
 
-    names = [type(each).__name__ for each in run(world, wish, switches=True).steps]
-    assert names == ["Provision", "Switch"]
+    assert names(run(world, wish, switches=True)) == ["Provision", "Switch"]
 
 
 def test_a_switch_that_ends_half_way_is_finished_by_the_next_run():
@@ -242,4 +407,5 @@ def test_an_only_copy_gets_a_replica_before_it_restarts():
         return make_plan(wish.goal(switches=False), fleet)
 
     assert "would lose its data" in plan(0).refusals[0]
-    assert [type(each) for each in plan(1).steps[-2:]] == [Scale, Restart]
+    steps = names(plan(1))
+    assert steps.index("Scale") < steps.index("Restart")

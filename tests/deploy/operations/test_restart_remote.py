@@ -1,14 +1,20 @@
 """`grapevine restart --url` says what is wrong, and stops at a process that does not come back."""
 
+import os
+import signal
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from client.errors import Failed
 from client.ports import free_port
 from client.topology import Address
 from deploy.cli import main
+from deploy.commands.plain_screen import PlainScreen
 from deploy.operations import restart_remote
+from tests.cluster.local import running_cluster
 
 
 @pytest.mark.parametrize(
@@ -32,3 +38,32 @@ async def test_a_process_that_nothing_starts_again(monkeypatch):
     ended = SimpleNamespace(address=Address("127.0.0.1", free_port()))
     with pytest.raises(Failed, match=f"{ended.address} has not come back.*Restart=always"):
         await restart_remote._wait_for_restart(ended)
+
+
+@pytest.mark.long
+def test_new_files_restart_a_cluster_that_refuses_writes(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(restart_remote, "SETTLE_S", 0)
+    with running_cluster(
+        tmp_path, shards=1, replicas=1, secured=False, settings=("appendonly=no",)
+    ) as cluster:
+        with cluster.client() as client:
+            client.set("kept", "1")
+        cluster.node(cluster.ports[0]).execute_command(
+            "GRAPEVINE", "CONFIG", "SET", "min-replicas-to-write", 2
+        )
+
+        async def end(port):
+            os.kill(await trio.to_thread.run_sync(cluster.pid, port), signal.SIGTERM)
+
+        ways = {Address("127.0.0.1", port): partial(end, port) for port in cluster.ports}
+        options = {"force": False, "dry_run": False, "only": ways, "own_ways": ways, "may_mend": True}
+        restart = partial(
+            restart_remote.restart_remote, min(ways), (), PlainScreen(), trio.Event(), **options
+        )
+        assert trio.run(restart) == 0
+
+        assert (
+            "2 of 3 processes have restarted, and the cluster still has troubles" in capsys.readouterr().out
+        )
+        with cluster.client() as client:
+            assert client.get("kept") == b"1"

@@ -1,0 +1,73 @@
+"""Finds what the file's parameters and shape would do to the data and the clients. It changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from client.inspection.finding import Finding
+from client.inspection.node_view import NodeView, Views
+from client.units import size
+from deploy.advice.parameter_checks import RELEVANT, check_parameters
+from deploy.advice.room import NodeSize
+from deploy.apply.cluster_file import ClusterFile
+from deploy.local.reshaping import foresee
+from deploy.operations.rebalancing import room_warning
+from deploy.operations.roles import planned_nodes
+from deploy.spec.hiding import RUNNING, hiding_changes
+from deploy.spec.settings import SharedSettings
+from node.config.config import Config
+
+
+async def harms_to_members(
+    file: ClusterFile, seen: Views, settings: Mapping[str, str], *, grows_first: bool
+) -> list[Finding]:
+    """Compares with the members' own values and sizes. Raises Failed.
+
+    Args:
+        settings: the cluster's. Those that the file names cannot stay.
+        grows_first: the cluster has its new shape before its nodes get lower limits.
+    """
+    shown = file.shared.shown()
+    values = {
+        name: shown[name] if name in file.named else settings.get(name, shown[name]) for name in RELEVANT
+    }
+    views = [each for each in seen.values() if isinstance(each, NodeView) and not each.removed]
+    shards = sum(bool(each.owned) for each in views)
+
+    share = min(1, shards / file.shape.shards) if grows_first else 1
+    spread = {
+        each.address: replace(each, keys=round(each.keys * share), data_bytes=round(each.data_bytes * share))
+        for each in views
+    }
+    found = await check_parameters(spread, values, replicas=file.shape.replicas)
+    return [*found, *await _crowding(file, views, values)]
+
+
+async def _crowding(file: ClusterFile, views: Sequence[NodeView], values: Mapping[str, str]) -> list[Finding]:
+    """Whether the data fits into fewer shards, which have the new limits by then."""
+    if file.shape.shards >= sum(bool(each.owned) for each in views):
+        return []
+
+    limits = NodeSize(int(values["maxmemory"]), int(values["tiering-max-bytes"]))
+    policy = {"maxmemory_policy": values["maxmemory-policy"]}
+    then = [
+        replace(each, data_bytes_max=limits.room_bytes(each), info={**each.info, **policy}) for each in views
+    ]
+    staying = {str(each.address) for each in file.members}
+    nodes = [replace(each, spare=each.name not in staying) for each in planned_nodes(then)]
+
+    warning = await room_warning(*foresee(nodes, file.shape), then)
+    return [Finding(warning.removeprefix("warning: "), destroys=True)] if warning else []
+
+
+def harms_by_files(before: Config, after: Config, *, is_stopped: bool) -> list[Finding]:
+    """What only a member's present file tells. `is_stopped`: no member can tell the size of its data."""
+    hidden = hiding_changes(SharedSettings(before.shared()), SharedSettings(after.shared()), RUNNING)
+    found = [Finding(f"{name}: {harm}", destroys=True) for name, harm in hidden.items()]
+
+    old_bytes, limit_bytes = before.integer("maxmemory"), after.integer("maxmemory")
+    if is_stopped and limit_bytes and not 0 < old_bytes <= limit_bytes:
+        text = f"the nodes may evict keys at their start, because maxmemory falls to {size(limit_bytes)}"
+        found.append(Finding(text, destroys=True))
+    return found

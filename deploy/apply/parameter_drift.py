@@ -1,0 +1,56 @@
+"""Which parameters a running member can take from its file, and in which it differs from that. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from deploy.apply.facts import Change
+from deploy.machines.member_config import MANAGED
+from node.config.config import Config
+from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
+from node.config.service_parameters import LOCAL_PORT
+
+# The members' login changes as a whole, and a renamed command may be one that a reload needs.
+_BY_RESTART: Final = (MANAGED.keys() - {"zone", "requirepass"}) | {"masteruser", "rename-commands"}
+LIVE: Final = frozenset(each.name for each in EVERY_PARAMETER if each.runtime) - _BY_RESTART
+# A process chooses some of the managed values by itself, or keeps them secret.
+_COMPARED: Final = sorted(LIVE | ({each.name for each in EVERY_PARAMETER} - MANAGED.keys()) | {LOCAL_PORT})
+
+# A member reads `join` only while it knows no cluster, so a new machine restarts no other one.
+_WITHOUT_EFFECT: Final = frozenset({b"#", b"join"})
+_WITHOUT_RESTART: Final = _WITHOUT_EFFECT | {b"user", *(name.encode() for name in LIVE)}
+_RENAMES_CONFIG: Final = re.compile(rb"(?mi)^rename-commands? .*\b(config|grapevine)\b")
+
+_LIMITS: Final = ("maxmemory", "tiering-max-bytes")
+_DEMANDS: Final = ("min-replicas-to-write", "write-quorum")
+
+
+def can_reload(text: bytes) -> bool:
+    """Whether a member with this file tells its parameters, and changes them."""
+    return not _RENAMES_CONFIG.search(text)
+
+
+def start_lines(text: bytes) -> bytes:
+    """The lines of a member's file that take effect only by a restart."""
+    left_out = _WITHOUT_RESTART if can_reload(text) else _WITHOUT_EFFECT
+    return b"".join(line for line in text.splitlines(True) if line.partition(b" ")[0] not in left_out)
+
+
+def parameter_changes(present: Mapping[str, str], wanted: Config, *, restarts: bool) -> Iterator[Change]:
+    """What a reload or a restart changes at a member that has these values, as CONFIG GET shows them."""
+    for name in _COMPARED:
+        before, after = present.get(name), wanted.show(name)
+        if before is None or after is None or before == after or not (restarts or name in LIVE):
+            continue
+        if BY_ANY_NAME[name].secret:
+            yield Change(name)
+        else:
+            yield Change(name, before, after, _tightens(name, before, after), _tightens(name, after, before))
+
+
+def _tightens(name: str, before: str, after: str) -> bool:
+    if name in _LIMITS:
+        return int(after) > 0 and not 0 < int(before) < int(after)
+    return name in _DEMANDS and int(after) > int(before)

@@ -1,0 +1,158 @@
+"""`grapevine apply` changes a cluster, rotates its secrets and takes changes back, beside a writer."""
+
+import json
+import re
+import time
+
+import pytest
+
+from tests.machines.machine import STAND_IN
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.machines, pytest.mark.skipif(STAND_IN, reason="needs systemd")]
+
+APPLY = "grapevine apply cluster.toml"
+FOUR = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"]
+CLI = "redis-cli -h 10.0.0.1 -p 6378 --tls --cacert cluster/tls/ca.crt"
+FILL = "for i = 1, 8000 do redis.call('SET', KEYS[1] .. i, string.rep(redis.sha1hex(i), 25), 'EX', 9999) end"
+
+
+class Operator:
+    def __init__(self, station, hosts):
+        self.station, self.hosts = station, hosts
+        self.times = []
+
+    @property
+    def password(self):
+        return (self.station.home / "cluster/password").read_text().strip()
+
+    def cli(self, words, password=None):
+        return self.station.run(
+            f"REDISCLI_AUTH={password or self.password} {CLI} {words}", quiet=True
+        ).strip()
+
+    def timed(self, task, options=""):
+        began_s = time.monotonic()
+        text = self.station.run(f"{APPLY} {options}")
+        self.times.append(f"{task}: {APPLY} {options}: {time.monotonic() - began_s:.1f} s")
+        assert "restart" not in text
+        return text
+
+    def refusal(self, options=""):
+        text = self.station.run(f"{APPLY} {options} || echo refused")
+        assert ("nothing was changed" in text, text.endswith("refused\n")) == (True, True)
+        return text
+
+    def writer(self):
+        self.station.run(f"export REDISCLI_AUTH={self.password}\n", quiet=True)
+        return self.station.losing_no_write(*FOUR[:3])
+
+    def etc(self, number, name):
+        return (self.hosts[number].root / "etc/grapevine" / name).read_text()
+
+    def is_healthy(self):
+        text = self.station.run("grapevine status --json", check=False, quiet=True)
+        return "{" in text and json.loads(text[text.index("{") :])["healthy"]
+
+
+def change_live(operator):
+    station = operator.station
+    station.describe(parameters={"maxmemory": "200mb"})
+    assert f"maxmemory '{100 << 20}' -> '{200 << 20}'" in operator.timed("change maxmemory")
+
+    # A reset must lead to the new value, and not to that with which the processes have started.
+    station.run("grapevine config set maxmemory=300mb")
+    assert "add --reset" in operator.refusal()
+    station.run(f"{APPLY} --reset")
+    assert operator.cli("config get maxmemory").split() == ["maxmemory", str(200 << 20)]
+
+
+def ask_before_harm(operator):
+    station = operator.station
+    for tag in ("a", "b"):  # one for each shard
+        operator.cli(f'eval "{FILL}" 1 {{{tag}}}')
+
+    station.describe(parameters={"maxmemory": "5mb"})
+    assert "will evict about" in operator.refusal()
+    station.describe(shards=1, nodes=1, parameters={"maxmemory": "14mb"})
+    assert "do not fit" in station.run(f"{APPLY} --dry-run", check=False)
+    assert "add --yes" in operator.refusal()
+
+    station.describe(shards=2, parameters={"maxmemory": "200mb", "client-allow": "10.0.0.1"})
+    assert "will lock you out" in operator.refusal("--yes")
+    station.describe(parameters={"client-allow": ""})
+
+
+def rotate_gossip_key(operator):
+    old = operator.etc(1, "gossip.keys").strip()
+    operator.timed("rotate the gossip key", "--rotate gossip-key")
+    assert old not in operator.etc(1, "gossip.keys")
+
+
+def rotate_password(operator):
+    station, old = operator.station, operator.password
+    with operator.writer() as before:
+        text = operator.timed("rotate the password, first", "--rotate password")
+        assert (operator.password != old, operator.password in text, old in text) == (True, False, False)
+        assert operator.cli("set a 1", old) == operator.cli("set a 1") == "OK"
+
+    with operator.writer() as after:
+        operator.timed("rotate the password, second", "--retire-password")
+        assert "WRONGPASS" in operator.cli("set a 1", old)
+    assert [" 0 errors" in each[0] for each in (before, after)] == [True, True]
+
+    assert operator.cli("acl setuser default '>leaked'") == "OK"
+    assert "overrides the file" in operator.refusal("--yes")
+    station.run(f"{APPLY} --reset --renew")
+    assert "WRONGPASS" in operator.cli("set a 1", "leaked")
+
+
+def take_back(operator):
+    station = operator.station
+    station.describe(parameters={"min-replicas-to-write": 2})
+    assert "will refuse all writes" in station.run(APPLY)
+    assert "NOREPLICAS" in operator.cli("set a 1")
+
+    # Together with a removed machine and a new wheel.
+    station.describe(machines=FOUR[:3], nodes=None, parameters={"min-replicas-to-write": 0})
+    station.rebuild_wheel()
+    steps = re.findall(r"(?m)^step \d+ of \d+: (\w+)", station.run(f"{APPLY} --yes"))
+    assert steps[:6] == ["set", "provision", "restart", "provision", "provision", "restart"]
+    assert operator.cli("set a 1") == "OK"
+
+
+def fail_on_one_host(operator):
+    station = operator.station
+    kept = (station.home / "cluster.toml").read_text()
+    station.describe(parameters={"aclfile": "/etc/grapevine/missing.acl"})
+    assert "has not come back" in station.run(APPLY, check=False)
+    assert sum("missing.acl" in operator.etc(number, "7000.conf") for number in (1, 2, 3)) == 1
+
+    (station.home / "cluster.toml").write_text(kept)
+    station.run(APPLY)
+
+
+def test_changes_disturb_little_and_can_be_taken_back(site):
+    station, hosts = site
+    operator = Operator(station, hosts)
+    station.ca_file = "cluster/tls/ca.crt"
+    station.describe(
+        machines=FOUR, shards=2, replicas=1, wheel="dist/*.whl", parameters={"maxmemory": "100mb"}
+    )
+    station.run(APPLY)
+
+    with operator.writer() as report:
+        change_live(operator)
+        ask_before_harm(operator)
+        rotate_gossip_key(operator)
+    assert " 0 errors" in report[0]
+    rotate_password(operator)
+    print("", *operator.times, sep="\n", flush=True)
+
+    with operator.writer():
+        take_back(operator)
+        fail_on_one_host(operator)
+
+    wait_until(operator.is_healthy, within_s=60)
+    assert "nothing to do" in station.run(f"{APPLY} --dry-run")
+    assert operator.cli("exists {a}8000 {b}8000") == "2"
