@@ -14,6 +14,8 @@ from client.inspection.node_view import NodeView, Views
 from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_fields
 
+# `grapevine apply` lets the router of an application's host stop sooner.
+ROUTERS_MAY_DIFFER: Final = frozenset({"shutdown-timeout"})
 DECIDE_MS: Final = 30_000  # a vote, with a question to all members before and after it
 REDIS_CONF: Final = "grapevine_redis_conf"  # in INFO of a drop-in's router: the file that it follows
 

@@ -34,7 +34,7 @@ from client.inspection.node_view import NodeView, Views
 from client.inspection.placement import MACHINE, failure_domains, shared_domains
 from client.inspection.stray_data import stray_data_warnings
 from client.resp import as_bytes
-from client.settings import has_settings
+from client.settings import ROUTERS_MAY_DIFFER, has_settings
 from client.text import many, plain
 from client.topology import parse_address
 from client.units import duration, percent
@@ -49,8 +49,6 @@ GAP_WINDOW_S: Final = 120
 GAP_SAMPLED_READS: Final = 1_000
 # Routers vote and route, so they must agree with the nodes in these. Otherwise each kind has its own needs.
 _OF_ALL_MEMBERS: Final = frozenset({"lease-ms", "probe-interval-ms", "cluster-databases", "spread-databases"})
-# Routers may differ in these: `grapevine apply` lets the router of an application's host stop sooner.
-_OF_NODES: Final = frozenset({"shutdown-timeout"})
 
 
 def check_cluster(members: Views) -> list[Finding]:
@@ -207,7 +205,7 @@ def _differences(views: Sequence[NodeView]) -> Iterator[Finding]:
     nodes = [each for each in views if each.role != "router"]
     routers = [each for each in views if each.role == "router"]
     for name in sorted({name for each in values.values() for name in each}):
-        kinds = [nodes] if name in _OF_NODES else [nodes, routers]
+        kinds = [nodes] if name in ROUTERS_MAY_DIFFER else [nodes, routers]
         for group in [views] if name in _OF_ALL_MEMBERS else kinds:
             places: dict[str, list[NodeView]] = {}
             for view in group:

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from client.inspection.member_health import disk_failure, is_left_out, write_refusal
+from client.settings import ROUTERS_MAY_DIFFER
 from client.topology import parse_fields
 from client.user_figures import parse_users
 from node.cluster.member_node import ClusterNode
@@ -272,11 +273,18 @@ def _add_risks(out: Exposition, process: ProcessContext, info: Mapping[str, str]
     if together := info.get("grapevine_copies_together"):
         text = "Whether one machine or zone, of several, has all copies of this primary's shard."
         out.add("grapevine_copies_together", together, text=text)
+    kind = info.get("grapevine_kind", "node")
     out.add(
-        "grapevine_parameters_checksum", zlib.crc32(info["grapevine_parameters"].encode()),
-        text="Checksum of the parameters that members of one kind should agree in.",
-        member_kind=info.get("grapevine_kind", "node"),
+        "grapevine_parameters_checksum", parameters_checksum(info["grapevine_parameters"], kind),
+        text="Checksum of the parameters that members of one kind should agree in.", member_kind=kind,
     )  # fmt: skip
+
+
+def parameters_checksum(compared: str, kind: str) -> int:
+    """`compared`: the field grapevine_parameters of INFO."""
+    left_out = ROUTERS_MAY_DIFFER if kind == "router" else ()
+    fields = (each for each in compared.split(",") if each.partition("=")[0] not in left_out)
+    return zlib.crc32(",".join(fields).encode())
 
 
 def _add_tiering(out: Exposition, info: Mapping[str, str]) -> None:

@@ -16,7 +16,9 @@ from deploy.cli import main
 from deploy.machines.setup_directory import read_layout
 from deploy.spec.plan import PlanError
 from gossip.shape import Shape
+from node.config.cluster_parameters import compared_values
 from node.config.config import Config
+from node.monitoring.metrics import parameters_checksum
 from tests.support.certificates import Authority
 from tests.support.cluster_files import as_toml, write_cluster
 
@@ -206,6 +208,19 @@ def test_the_routers_of_a_machine_share_its_ports_and_one_vote():
     assert [" ".join(map(config_of(2, f"router-{port}").show, names)) for port in (6379, 6401, 6402)] == [
         "6379 6378 6400 0 yes", "6379 6378 6401 16401 no", "6379 6378 6402 16402 no",
     ]  # fmt: skip
+
+
+def test_all_routers_of_a_new_cluster_have_one_checksum_for_the_alarm():
+    Path("redis.conf").write_text("port 6390\n")
+    write(
+        machines=HOSTS[:2], witnesses=HOSTS[2:], app_hosts=["10.0.0.2", "10.0.0.4", "10.0.0.5"], routers=2,
+        drop_in=True, app_config={"10.0.0.5": "redis.conf"},
+        parameters={"http-port": 9121, "sentinel-port": 26379},
+    )  # fmt: skip
+    compared = [compared_values(Config.load(each)) for each in PLACE.glob("*/etc/router-*.conf")]
+    assert len(compared) == 10
+    assert len({parameters_checksum(each, "router") for each in compared}) == 1
+    assert len({parameters_checksum(each, "node") for each in compared}) == 2
 
 
 def test_only_a_host_with_just_an_application_has_no_vote():
