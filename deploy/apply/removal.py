@@ -61,11 +61,14 @@ def remove(path: Path, reporter: InteractiveReporter, *, force: bool, dry_run: b
         if failures:
             raise Failed("\n".join([*failures, "the cluster is deleted in part: run this again"]))
 
-        _clear_directory(file.directory)
+        reporter.quiet()
         if (targets := path.with_suffix(".targets.json")).exists():
             replace_file(targets, b"[]\n")
-    reporter.quiet()
-    reporter.note(f"deleted the cluster of {path}")
+        if missed:  # only its secrets can finish the work
+            reporter.note(f"kept {file.directory}: run this again when the other hosts answer, or delete it")
+        else:
+            _clear_directory(file.directory)
+            reporter.note(f"deleted the cluster of {path}")
     return 0
 
 
@@ -84,7 +87,8 @@ def _losses(hosts: Hosts, installed: Sequence[Installed]) -> Iterator[str]:
         yield f"  {host}: {units}"
     yield "  on each host: their data in /var/lib/grapevine, their secrets in /etc/grapevine,"
     yield "    /var/lib/grapevine-apply, the unit files, and the installations in /opt that nothing else uses"
-    yield f"  in {directory}: the passwords, the generated keys and the hosts' folders"
+    if hosts.obstacles.keys().isdisjoint(host_folders(directory)):
+        yield f"  in {directory}: the passwords, the generated keys and the hosts' folders"
 
 
 def _clear_directory(directory: Path) -> None:
