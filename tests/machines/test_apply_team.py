@@ -16,7 +16,13 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.machines, pytest.mark.skipif(STAND_IN, reason="needs systemd")]
 
 APPLY = "grapevine apply cluster.toml --yes"
+CLI = "REDISCLI_AUTH=$(cat cluster/password) redis-cli --tls --cacert cluster/tls/ca.crt -h 10.0.0.1 -p 6378"
 STATE = "var/lib/grapevine-apply/state.json"
+OWN_CERTIFICATE = """
+(cd cluster/10.0.0.3/etc && openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=witness -days 90 \\
+    -CA ../../tls/ca.crt -CAkey ../../tls/ca.key -keyout node.key -out node.crt \\
+    -addext subjectAltName=IP:10.0.0.3 -addext basicConstraints=CA:false)
+"""
 # It writes until a write fails, and prints the last one that was acknowledged.
 WRITER = """
 import itertools, redis
@@ -120,10 +126,14 @@ def check_drift(station, figures):
 
 
 def check_colleague(station, figures):
+    station.run(OWN_CERTIFICATE + APPLY)
     theirs = new_workstation(station, "colleague") / "cluster.toml"
     with timed(figures, "hand over", *blocks("several-machines", "Work as a team")) as fetch:
         station.run(f"cd colleague; {fetch}")
     assert "nothing to do" in station.run(f"cd colleague; {APPLY}")
+    own_key = "cluster/10.0.0.3/etc/node.key"
+    assert (theirs.parent / own_key).read_bytes() == (station.home / own_key).read_bytes()
+    assert "10.0.0.3/etc/node.key" not in station.run(f"ssh 10.0.0.1 cat /{STATE}", quiet=True)
 
     # A new name needs the CA's key.
     theirs.write_text(f'tls-names = ["cache.example"]\n{theirs.read_text()}')
@@ -131,7 +141,7 @@ def check_colleague(station, figures):
 
     for command in (APPLY, "grapevine down -f cluster.toml"):
         status, text = outcome(station, command)
-        assert (status, "the hosts have generation 2" in text) == (1, True)
+        assert (status, "the hosts have generation 3" in text) == (1, True)
         assert 'tls-names: not set here, ["cache.example"] on the hosts' in text
         assert fetch.strip() in text
 
@@ -143,17 +153,26 @@ def check_colleague(station, figures):
 
 
 def check_lock(station, hosts):
-    """The first run hangs at a host that is busy with a script, and is then killed."""
+    """The first run hangs at a host that is busy with a script. Then its workstation falls silent."""
     busy = ["flock", hosts[3].root / "run/grapevine-apply.lock", "sh", "-c", "echo; read -r line"]
     with subprocess.Popen(busy, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as script:
         script.stdout.readline()
-        with station._start(APPLY, stdout=subprocess.DEVNULL) as first:
+        with station._start(APPLY, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as first:
             try:
                 wait_until(lambda: hosts[3].runs("provision.sh check"), within_s=120)
                 status, text = outcome(station, f"cd colleague; {APPLY}")
+                assert (status, "another run has locked 10.0.0.1" in text) == (1, True)
+
+                first.send_signal(signal.SIGSTOP)
+                script.stdin.close()
+                wait_until(lambda: not any(each.runs("mark-stop") for each in hosts.values()), within_s=60)
+                assert outcome(station, f"cd colleague; {APPLY}")[0] == 0
+
+                first.send_signal(signal.SIGCONT)
+                assert "its ssh connection has ended" in first.stdout.read()
+                assert first.wait() == 1
             finally:
-                first.send_signal(signal.SIGKILL)
-    assert (status, "another run has locked 10.0.0.1" in text) == (1, True)
+                first.kill()
 
     hosts[4].power_off()
     assert "10.0.0.4 is off, so it is skipped" in station.run(f"cd colleague; {APPLY}")
@@ -163,6 +182,19 @@ def check_lock(station, hosts):
 def check_stop(station, hosts, figures):
     down, start = "".join(blocks("several-machines", "Stop and start")).splitlines()
     assert "add -f cluster.toml" in outcome(station, "grapevine down")[1]
+
+    # A primary that cannot save calls the stop off.
+    blockers = [hosts[number].root / "var/lib/private/grapevine/7000/dump.rdb" for number in (1, 2)]
+    for each in blockers:
+        each.unlink(missing_ok=True)
+        each.mkdir()
+    status, text = outcome(station, down)
+    assert (status, "cannot save its data" in text) == (1, True)
+    for each in blockers:
+        each.rmdir()
+    wait_until(
+        lambda: station.run(f"{CLI} save; {CLI} set key:0 0", quiet=True).endswith("OK\n"), within_s=60
+    )
 
     (station.home / "writer.py").write_text(WRITER)
     written = station.home / "written"
@@ -182,10 +214,8 @@ def check_stop(station, hosts, figures):
     with timed(figures, "start", start):
         station.run(f"cd colleague; {start}")
     last = int(written.read_text().split()[-1])
-    cli = "REDISCLI_AUTH=$(cat cluster/password) redis-cli --tls --cacert cluster/tls/ca.crt"
-    cli += " -h 10.0.0.1 -p 6378"
-    assert station.run(f"{cli} get key:{last}") == f"{last}\n"
-    assert int(station.run(f"{cli} dbsize")) > last
+    assert station.run(f"{CLI} get key:{last}") == f"{last}\n"
+    assert int(station.run(f"{CLI} dbsize")) > last
 
 
 def check_deletion(station, hosts, figures):
@@ -195,6 +225,11 @@ def check_deletion(station, hosts, figures):
     assert "10.0.0.2: grapevine@7000, grapevine-router@6379" in text
     assert installations(hosts[1])
 
+    hosts[4].power_off()
+    assert "add --force" in outcome(station, f"{delete.strip()} --yes")[1]
+    with timed(figures, "remove, with a host off", f"{delete.strip()} --yes --force") as command:
+        station.run(command)
+    hosts[4].boot()
     with timed(figures, "remove", f"{delete.strip()} --yes") as command:
         station.run(command)
     for each in (hosts[number] for number in (1, 2, 3, 4)):
