@@ -16,6 +16,7 @@ from manage.catalogue import CATALOGUE
 from manage.state import ParameterGroup
 from manage.wire.faults import bad_value
 from node.commands import all_commands
+from node.config.namespace_definitions import check_typed_lines
 from node.config.parameter_kinds import BadValue, Choice, Integer, Kind, Only, Parameter, YesNo
 from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
 
@@ -111,12 +112,18 @@ def find(name: str, family: str) -> Parameter:
     return parameter
 
 
-def checked(name: str, value: str, family: str) -> tuple[str, str]:
-    """Name and value as a node shows them. Raises a Fault if it cannot have this value."""
+def checked(name: str, value: str, family: str, *, is_new: bool = False) -> tuple[str, str]:
+    """Name and value as a node shows them. Raises a Fault if it cannot have this value.
+
+    Args:
+        is_new: a request gives it. An earlier release may have stored values that are refused today.
+    """
     parameter = find(name, family)
     try:
         if parameter.name == "rename-commands":
             _check_renames(value.lower().split())
+        if parameter.name == "namespace" and is_new:
+            check_typed_lines(value)
         return parameter.name, parameter.kind.show(parameter.kind.parse(value, parameter.default))
     except BadValue as reason:
         raise bad_value(f"{name} cannot be {value!r}: {reason}") from None

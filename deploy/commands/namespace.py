@@ -26,7 +26,7 @@ from deploy.operations.namespaces import (
     set_words,
 )
 from node.config.argument_parser import Parser
-from node.config.namespace_definitions import Definition
+from node.config.namespace_definitions import Definition, check_prefix
 from node.config.parameter_kinds import BadValue
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ def _wanted(old: Definition | None, options: argparse.Namespace) -> Definition:
     basis = old or Definition(options.name)
     basis = basis._replace(
         database=basis.database if options.db is None else options.db,
-        prefixes=tuple(options.prefix or basis.prefixes),
+        prefixes=tuple(map(check_prefix, options.prefix or ())) or basis.prefixes,
     )
     given = {name: getattr(options, name.replace("-", "_")) for name in OPTIONS}
     return changed(basis, {name: value for name, value in given.items() if value is not None})

@@ -14,7 +14,7 @@ from node.config.backup_parameters import WINDOW_MINUTES_MIN, DailyWindow, S3Pre
 from node.config.config import MUST_EXCEED
 from node.config.message_parameters import EventClasses
 from node.config.module_parameters import Ratio
-from node.config.namespace_definitions import NamespaceLines
+from node.config.namespace_definitions import PATTERN_MARK, NamespaceLines
 from node.config.parameter_kinds import (
     ENDPOINT,
     INT64_MAX,
@@ -63,6 +63,8 @@ def _rule(pattern: str, expected: str, *, any_case: bool = True, **more: object)
 def rule_of(kind: Kind) -> dict[str, object]:  # noqa: C901 (a table)
     """`pattern` and `expected`; `low` and `high` for numbers and sizes; `minutes` for windows.
 
+    A value must not contain a match of `forbidden`.
+
     Raises:
         NotImplementedError: a new kind of parameter needs a case here.
     """
@@ -86,13 +88,15 @@ def rule_of(kind: Kind) -> dict[str, object]:  # noqa: C901 (a table)
         case Renames():
             return _rule(_repeated(r"\S+ \S*"), 'a command and its new name, or ""')
         case NamespaceLines():  # the chart has removed the quotes, so a prefix cannot have blanks there
-            place = r"( prefix \S{1,256}| db [0-9]{1,5})"
+            place = r"( (prefix|literal) \S{1,256}| db [0-9]{1,5})"
             quota = "[0-9]{1,15}[kmg]?b?|(100|[1-9]?[0-9])%"
             limit = f"( maxmemory ({quota})| evict (yes|no)| (default|max)-ttl [0-9]{{1,9}})"
             name = r"(\w|[^ -~])([\w.-]|[^ -~]){0,63}"
             return _rule(
                 f"({name}{limit}*{place}({place}|{limit})*)?",
-                "the arguments of NAMESPACE SET, such as jobs PREFIX rq: EVICT no",
+                "the arguments of NAMESPACE SET, such as jobs PREFIX rq: EVICT no. A PREFIX is no pattern and"
+                " no list",
+                forbidden=rf"(?i) prefix \S*({PATTERN_MARK})",
             )
         case YesNo():
             return _rule("yes|no", "yes or no")

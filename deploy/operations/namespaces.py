@@ -23,7 +23,7 @@ from client.resp import ErrorReply, Reply, as_bytes, encode_command
 from client.settings import DECIDE_MS
 from client.text import many
 from deploy.advice.parameter_checks import LARGE_SHARE
-from node.config.namespace_definitions import DEFAULT, Definition, parse_definition
+from node.config.namespace_definitions import DEFAULT, Definition, parse_definition, prefix_option
 from node.config.size_advice import legal_size
 from node.namespaces.layout import Layout
 
@@ -73,7 +73,7 @@ def _options(definition: Definition) -> dict[str, str]:
 
 def _words(definition: Definition, options: Mapping[str, str]) -> list[str]:
     words = [definition.name, "DB", str(definition.database)]
-    words += [word for prefix in definition.prefixes for word in ("PREFIX", prefix)]
+    words += [word for prefix in definition.prefixes for word in (prefix_option(prefix), prefix)]
     usual = _options(Definition(""))
     return words + [
         word for name, value in options.items() if value != usual[name] for word in (name.upper(), value)
@@ -121,7 +121,10 @@ async def check_quotas(
     # The keys that a namespace gives up fall to the one with the next shorter prefix, and under its quota.
     heirs = set()
     for each in filter(None, (old, new)):
-        was, becomes = _owners(present.values(), each.database), _owners(after, each.database)
+        was, becomes = (
+            namespace_finder(present.values(), each.database),
+            namespace_finder(after, each.database),
+        )
         heirs |= {becomes(prefix) for prefix in _prefixes(each) if becomes(prefix) != was(prefix)}
 
     for each in after:
@@ -196,7 +199,7 @@ async def _count(
     database = definition.database
     prefix, *others = _prefixes(definition)
     glob = b"*" if others else re.sub(rb"[*?[\\]", rb"\\\g<0>", prefix) + b"*"
-    owner = _owners(definitions, database)
+    owner = namespace_finder(definitions, database)
 
     with suppress(NoAnswer):
         async with connect(view.address) as node:
@@ -227,7 +230,7 @@ def _prefixes(definition: Definition) -> list[bytes]:
     return [as_bytes(each) for each in definition.prefixes or ("",)]
 
 
-def _owners(definitions: Iterable[Definition], database: int) -> Callable[[bytes], str]:
+def namespace_finder(definitions: Iterable[Definition], database: int) -> Callable[[bytes], str]:
     """Returns a function that names the namespace of a key: the one with its longest prefix."""
     names = {at: each.name for each in definitions if each.database == database for at in _prefixes(each)}
     lengths = sorted(set(map(len, names)), reverse=True)

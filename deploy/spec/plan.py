@@ -37,6 +37,8 @@ from client.topology import Address, EndpointPorts
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
 from gossip.slots import SLOT_COUNT
 from node.config.config import Config, ConfigError
+from node.config.namespace_definitions import check_typed_lines
+from node.config.parameter_kinds import BadValue
 from node.config.retired import RETIRED, is_default, replacement_of
 from node.config.service_parameters import OWN_PORT
 
@@ -397,6 +399,15 @@ def refuse_own_to_each(settings: SharedSettings) -> None:
     for name, text in settings.only(RETIRED).values.items():
         if not is_default(name, text):
             raise PlanError(f"--set {name}={text}: {replacement_of(name, text)}")
+
+
+def refuse_patterns(typed: SharedSettings) -> None:
+    """Raises PlanError for a namespace's prefix that only a stored setting may have."""
+    for setting in typed.only({"namespace"}):
+        try:
+            check_typed_lines(setting.partition("=")[2])
+        except BadValue as reason:
+            raise PlanError(f"--set {setting}: {reason}") from None
 
 
 def check_router_count(count: int) -> None:

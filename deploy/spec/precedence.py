@@ -15,7 +15,7 @@ from deploy.spec.edits import Edited, describe_changes, follow_edits, overriding
 from deploy.spec.facts import Facts, FollowedFile, Occasion
 from deploy.spec.hiding import hiding_warnings
 from deploy.spec.member_login import changes_beside_login, without_lockout
-from deploy.spec.plan import refuse_own_to_each
+from deploy.spec.plan import refuse_own_to_each, refuse_patterns
 from deploy.spec.proxy_port import refuse_other_layout
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
 from deploy.spec.users import default_in
@@ -91,6 +91,7 @@ def settle(facts: Facts, typed: SharedSettings, preset: Mapping[str, str]) -> Se
         typed: the settings of --set.
         preset: this cluster's values for parameters without a setting.
     """
+    refuse_patterns(typed)
     if facts.known is None:
         now = facts.file.now
         lines = NO_SETTINGS if now is None else now.lines.without(typed.values)

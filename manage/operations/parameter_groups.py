@@ -76,7 +76,7 @@ def modify(request: Request) -> Values:
     wanted, given = group.values, dict[str, str]()
     for each in request.list("ParameterNameValues"):
         name, value = each.get("ParameterName", ""), each.get("ParameterValue", "")
-        known, normal = checked(name, value, group.family)
+        known, normal = checked(name, value, group.family, is_new=True)
         if known == "namespace" and given.get(known):  # each entry defines another one
             value = f"{given[known]} ; {value}"
             checked(name, value, group.family)

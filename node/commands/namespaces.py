@@ -130,8 +130,9 @@ COMMANDS = (
             _namespace(
                 "namespace|set", -3, _CHANGES, audit=True, internal_flags="all_databases",
                 handler=_set, complexity=_EACH,
-                arguments="name:string [DB db:integer] [PREFIX prefix:string +...] [MAXMEMORY quota:string]"
-                " [EVICT evict=(YES | NO)] [DEFAULT-TTL seconds:integer] [MAX-TTL max-seconds:integer]",
+                arguments="name:string [DB db:integer] [PREFIX prefix:string +...] [LITERAL text:string +...]"
+                " [MAXMEMORY quota:string] [EVICT evict=(YES | NO)]"
+                " [DEFAULT-TTL seconds:integer] [MAX-TTL max-seconds:integer]",
                 fan_out="any_primary",
                 summary="Defines a namespace in the whole cluster, or replaces its definition.",
             ),

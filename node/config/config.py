@@ -25,7 +25,7 @@ from typing import Any, Final, Literal
 
 from node.config.config_file import ConfigFile, UnreadableFile, split_rules, split_words, without_blanks
 from node.config.config_text import parameter_line, user_line
-from node.config.namespace_definitions import replaced_names
+from node.config.namespace_definitions import check_typed_lines, replaced_names
 from node.config.parameter_kinds import (
     BadSize,
     BadValue,
@@ -142,6 +142,7 @@ class Config:
         self.retired: dict[str, str] = {}  # the values of parameters that are gone: see retired.py
         self._stored_places: set[str] = set()  # the files that a release has written
         self._retired_at: dict[str, str] = {}
+        self._only_if_stored: dict[str, str] = {}  # why a person may not give a value, by its place
 
     @classmethod
     def load(
@@ -203,7 +204,7 @@ class Config:
         config.user_lines += given.values()
         config.typed_users, config.included_users = given, included
         if not is_stored:
-            problems |= config._retired_by_user()
+            problems |= config._refused_from_user()
         if problems:
             shown = list(problems.values())[:_PROBLEMS_SHOWN]
             more = len(problems) - len(shown)
@@ -234,14 +235,20 @@ class Config:
                     f"{replacement_of(name, text)}. To go on without it: --set {name}={RETIRED[name]}"
                 )
 
-    def _retired_by_user(self) -> dict[str, str]:
-        """A problem for each parameter that is gone. A launcher passes on what its cluster has stored."""
-        return {
-            where: f"{where}: {replacement_of(name, self.retired[name])}"
+    def _refused_from_user(self) -> dict[str, str]:
+        """A problem for each parameter that is gone, and each value that only earlier releases took.
+
+        A launcher passes on what its cluster has stored.
+        """
+        reasons = self._only_if_stored | {
+            where: replacement_of(name, self.retired[name])
             for name, where in self._retired_at.items()
             if not is_default(name, self.retired[name])
-            and where.rpartition(":")[0] not in self._stored_places
-            and Siblings.of(self) is None
+        }
+        return {
+            where: f"{where}: {reason}"
+            for where, reason in reasons.items()
+            if where.rpartition(":")[0] not in self._stored_places and Siblings.of(self) is None
         }
 
     # --- reading -------------------------------------------------------------------------------------
@@ -785,12 +792,19 @@ class Config:
                 problems[where] = f"{problems[where].removesuffix('.')}; {size_advice(text)}"
         else:
             if parameter.name == "namespace":
-                self._replaced_namespaces += replaced_names(self.text("namespace"), str(value))
+                self._note_namespaces(text, str(value), where)
             self._store({parameter.name: value})
             self.given.add(parameter.name)
             if not in_file:
                 self.on_command_line.add(parameter.name)
             problems.pop(parameter.name, None)
+
+    def _note_namespaces(self, text: str, value: str, where: str) -> None:
+        self._replaced_namespaces += replaced_names(self.text("namespace"), value)
+        try:
+            check_typed_lines(text)
+        except BadValue as reason:
+            self._only_if_stored[where] = str(reason)
 
     def _line(self, parameter: Parameter) -> str:
         """Raises ConfigError if the line would not give the parameter its present value."""

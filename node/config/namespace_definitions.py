@@ -7,7 +7,7 @@ snapshots and the replication stream hold that text too. There a name alone stan
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -22,6 +22,7 @@ ALL_PREFIXES_MAX: Final = 4_096  # each change builds their tree anew, while cli
 NAME_BYTES_MAX: Final = 64
 PREFIX_BYTES_MAX: Final = 256
 TEXT_BYTES_MAX: Final = 120 << 10  # of all definitions: they must fit into one argument of a command line
+PATTERN_MARK: Final = r"\*|:,"  # `?`, `[` and other commas are common in the names of keys
 _SINGLE_OPTIONS: Final = ("DB", "MAXMEMORY", "EVICT", "DEFAULT-TTL", "MAX-TTL")
 _QUOTA: Final = re.compile(r"(100|[1-9]?[0-9])%|[0-9]{1,18}[kmg]?b?")
 _QUOTA_BYTES_MAX: Final = 1 << 53  # the sum of all shards must fit into 64 bits
@@ -52,10 +53,15 @@ class Definition(NamedTuple):
         return parse_memory(self.maxmemory)
 
     def __str__(self) -> str:
+        """The arguments of NAMESPACE SET."""
+        return self.text(prefix_option)
+
+    def text(self, option_of: Callable[[str], str]) -> str:
+        """`option_of` returns the word that goes before a prefix."""
         parts = (
             self.name,
             f"DB {self.database}" if self.database or not self.prefixes else "",
-            *(f"PREFIX {_word(each)}" for each in self.prefixes),
+            *(f"{option_of(each)} {_word(each)}" for each in self.prefixes),
             f"MAXMEMORY {self.maxmemory}" if self.maxmemory != "0" else "",
             "" if self.evicts else "EVICT no",
             f"DEFAULT-TTL {self.default_ttl_s}" if self.default_ttl_s else "",
@@ -82,14 +88,45 @@ def check_name(name: str) -> str:
     return name
 
 
-def parse_definition(words: Sequence[str]) -> Definition:
-    """Reads a name and its options. Raises BadValue with the reason."""
+def looks_like_pattern(prefix: str) -> bool:
+    """Whether it is probably meant as a pattern or a list. As a prefix, it would then match no key."""
+    return re.search(PATTERN_MARK, prefix) is not None
+
+
+def prefix_option(prefix: str) -> str:
+    """The option of NAMESPACE SET that takes this prefix."""
+    return "LITERAL" if looks_like_pattern(prefix) else "PREFIX"
+
+
+def check_prefix(prefix: str) -> str:
+    """Returns a prefix that somebody has typed. Raises BadValue if it looks like a pattern or a list."""
+    if not looks_like_pattern(prefix):
+        return prefix
+
+    if "*" not in prefix:
+        remedy = "is no list: give each prefix by itself"
+    elif stem := prefix.partition("*")[0]:
+        remedy = f"is no pattern: write {quote(stem)} for all keys that begin with that"
+    else:
+        remedy = "is no pattern: give no prefix for all keys of a database"
+    raise BadValue(
+        f"the prefix {quote(prefix)} {remedy}. If keys begin with exactly this text, give it to NAMESPACE SET"
+        " as LITERAL in place of PREFIX"
+    )
+
+
+def parse_definition(words: Sequence[str], *, is_stored: bool = False) -> Definition:
+    """Reads a name and its options. Raises BadValue with the reason.
+
+    Args:
+        is_stored: a release has written it, so each PREFIX is literal.
+    """
     name = check_name(words[0] if words else "")
     prefixes: list[str] = []
     given: dict[str, str] = {}
     for at in range(1, len(words), 2):
         option = words[at].upper()
-        if option != "PREFIX" and option not in _SINGLE_OPTIONS:
+        if option not in ("PREFIX", "LITERAL", *_SINGLE_OPTIONS):
             raise BadValue(
                 f"unknown option {quote(words[at][:40])}: use PREFIX, {', '.join(_SINGLE_OPTIONS)}"
             )
@@ -97,10 +134,11 @@ def parse_definition(words: Sequence[str]) -> Definition:
             raise BadValue(f"{option} needs a value")
         if option in given:
             raise BadValue(f"{option} is given twice")
-        if option == "PREFIX":
-            prefixes.append(_new_prefix(words[at + 1], prefixes))
-        else:
+        if option in _SINGLE_OPTIONS:
             given[option] = words[at + 1].lower()
+        else:
+            prefix = _new_prefix(words[at + 1], prefixes)
+            prefixes.append(prefix if is_stored or option == "LITERAL" else check_prefix(prefix))
     if not prefixes and "DB" not in given:
         raise BadValue("a namespace needs a PREFIX or a DB")
     quota, evict = given.get("MAXMEMORY", "0"), given.get("EVICT", "yes")
@@ -148,15 +186,17 @@ def _words(part: str) -> list[str]:
 
 
 def to_text(definitions: Definitions) -> str:
-    """One printable line, which `from_text` reads."""
-    return _BETWEEN.join(str(each or name) for name, each in definitions.items())
+    """One printable line, which `from_text` reads. It has no LITERAL, so that 0.13 can read it too."""
+    return _BETWEEN.join(
+        each.text(lambda _: "PREFIX") if each else name for name, each in definitions.items()
+    )
 
 
 def from_text(text: str) -> Definitions:
     """The inverse of `to_text`. Raises BadValue for any other text."""
     found: dict[str, Definition | None] = {}
     for words in map(_words, _parts(text)):
-        definition = None if len(words) == 1 else parse_definition(words)
+        definition = None if len(words) == 1 else parse_definition(words, is_stored=True)
         found[words[0]] = definition
     return found
 
@@ -165,7 +205,7 @@ def check_size(count: int, text: str) -> None:
     """Raises BadValue if so many namespaces, or their text, exceed the limits."""
     if count > NAMESPACES_MAX:
         raise BadValue(f"there can be at most {NAMESPACES_MAX} namespaces")
-    if text.count(" PREFIX ") > ALL_PREFIXES_MAX:
+    if text.count(" PREFIX ") + text.count(" LITERAL ") > ALL_PREFIXES_MAX:
         raise BadValue(f"all namespaces have at most {ALL_PREFIXES_MAX} prefixes together")
     if len(text.encode()) > TEXT_BYTES_MAX:
         raise BadValue(f"the definitions of all namespaces have at most {TEXT_BYTES_MAX} bytes together")
@@ -182,10 +222,17 @@ class NamespaceLines(Kind):
 
     def parse(self, text: str, before: Value, /) -> Value:
         parts = {part.partition(" ")[0]: part for part in _parts(str(before) if text else "")}
-        parts |= {each.name: str(each) for each in map(parse_definition, map(_words, _parts(text)))}
+        added = (parse_definition(_words(part), is_stored=True) for part in _parts(text))
+        parts |= {each.name: str(each) for each in added}
         value = _BETWEEN.join(parts.values())
         check_size(len(parts), value)
         return value
+
+
+def check_typed_lines(text: str) -> None:
+    """Raises BadValue for a value of `namespace` that only a stored configuration may have."""
+    for part in _parts(text):
+        parse_definition(_words(part))
 
 
 def replaced_names(before: str, after: str) -> list[str]:

@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING
 
 from node.config.config import Config, StartError
 from node.config.config_text import quote
-from node.config.namespace_definitions import Definition, Definitions, check_size, from_text, to_text
+from node.config.namespace_definitions import (
+    Definition,
+    Definitions,
+    check_size,
+    from_text,
+    looks_like_pattern,
+    to_text,
+)
 from node.config.parameter_kinds import BadValue
 from node.namespaces.layout import Layout
 
@@ -95,7 +102,7 @@ class Catalog:
             " and no list. Leave out the *, and give one PREFIX for each"
             for each in definitions
             for prefix in each.prefixes
-            if "*" in prefix or "," in prefix
+            if looks_like_pattern(prefix)
         }
         if not layout.memory_bytes and any(each.maxmemory.endswith("%") for each in definitions):
             found.add("a namespace with a percentage as MAXMEMORY has no quota until maxmemory is set")

@@ -44,6 +44,7 @@ VALUES = (
         "s3://",
     ),
     *("10.0.0.0/8 fd00::/32", "10.0.0.0/33", "10.0.0.256", "pubsub 32mb 8mb 60", "pubsub 32mb 8mb"),
+    *("a PREFIX a:", "a PREFIX a:*", "a DB 1 prefix a:,b:", "a LITERAL a:*", "a PREFIX cn=a,ou=b"),
 )
 TEMPLATE = """
 {{- $known := .Files.Get "parameters.json" | fromJson }}

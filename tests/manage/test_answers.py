@@ -8,7 +8,7 @@ import pytest
 from manage.groups import wanted_of
 from manage.operations.costs import costs_by_group
 from manage.operations.request import Request
-from manage.parameters import families, offered
+from manage.parameters import checked, families, offered
 from manage.settings import ManagerSettings
 from manage.state import ManagerState, decode, encode
 from manage.topics import WAITING_MAX, publish
@@ -117,6 +117,17 @@ def test_a_parameter_keeps_its_spelling_and_has_its_effect(driver, family, name,
     )
     do(driver, "ResetCacheParameterGroup", **own, ParameterNameValues=[pair])
     assert driver.world.clusters["one"].config.parameters == before
+
+
+def test_a_prefix_that_is_a_pattern_is_refused_unless_it_is_stored(driver):
+    own, line = {"CacheParameterGroupName": "own"}, "a PREFIX sess:*"
+    do(driver, "CreateCacheParameterGroup", **own, CacheParameterGroupFamily="redis7", Description="")
+    pair = {"ParameterName": "namespace", "ParameterValue": line}
+    with pytest.raises(Fault, match='write "sess:"'):
+        driver.call("ModifyCacheParameterGroup", **own, ParameterNameValues=[pair])
+
+    name, for_nodes = checked("namespace", line, "redis7")
+    assert Config.load(None, [f"{name}={for_nodes}"]).text(name) == "a LITERAL sess:*"
 
 
 @pytest.mark.parametrize("family", families())

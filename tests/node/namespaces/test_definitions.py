@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -169,10 +170,53 @@ def test_the_commands_of_the_manual_are_accepted(tmp_path: Path) -> None:
     assert {run(node, each) for each in lines if each.startswith("NAMESPACE SET")} == {"OK"}
 
 
-@pytest.mark.parametrize("prefix", ["session:*", "a:,b:"])
-def test_a_prefix_that_looks_like_a_pattern_gets_a_warning(tmp_path: Path, caplog, prefix) -> None:
-    assert run(started(tmp_path), f"NAMESPACE SET a PREFIX {prefix}") == "OK"
+@pytest.mark.parametrize(
+    ("prefix", "remedy"),
+    [
+        ("sess:*", 'write "sess:"'),
+        ("user:*:cart", 'write "user:"'),
+        ("*", "give no prefix"),
+        ("a:,b:", "no list"),
+    ],
+)
+def test_a_prefix_that_looks_like_a_pattern_is_refused(tmp_path: Path, prefix: str, remedy: str) -> None:
+    node = started(tmp_path)
+    assert remedy in run(node, f"NAMESPACE SET a PREFIX {prefix}")
+    assert run(node, "INFO namespaces") == b""
+
+    (tmp_path / "redis.conf").write_text(f"namespace a PREFIX {prefix} EVICT no\n")
+    with pytest.raises(ConfigError, match=f"redis.conf:1: .*{remedy}"):
+        Config.load(tmp_path / "redis.conf")
+    with pytest.raises(ConfigError, match=remedy):
+        Config.load(None, [f"namespace=a PREFIX {prefix}"])
+
+
+def test_keys_may_begin_with_what_looks_like_a_pattern(tmp_path: Path) -> None:
+    node = started(tmp_path, "namespace=line LITERAL l*")
+    assert run(node, "NAMESPACE SET a LITERAL a* PREFIX /page? PREFIX row[ PREFIX cn=a,ou=b") == "OK"
+    run(node, "MSET a*1 1 ab 1 l*1 1 /page?1 1")
+    assert column(node, "keys") == {"default": 1, "a": 2, "line": 1}
+    assert Config.load(None, piped="\n".join(node.config.lines(["namespace"]))).text("namespace")
+
+
+def test_a_pattern_that_a_release_has_stored_keeps_its_meaning(tmp_path: Path, caplog) -> None:
+    stored = "old PREFIX sess:* PREFIX cart: EVICT no"
+    (tmp_path / NAMESPACES_FILE).write_text(json.dumps({"format": 1, "changes": stored}))
+    node = started(tmp_path)
+    run(node, "MSET sess:1 1 sess:*1 1 cart:1 1")
+    assert column(node, "keys") == {"default": 1, "old": 2}
     assert "is taken literally" in caplog.text
+    assert node.namespaces.encoded == stored.encode()  # members of 0.13 read it
+
+    # A restore defines it with its text, and a launcher passes on its cluster's settings.
+    (definition,) = from_text(stored).values()
+    (tmp_path / "target").mkdir()
+    target = started(tmp_path / "target")
+    assert run(target, f"NAMESPACE SET {definition}") == "OK"
+    assert target.namespaces.encoded == stored.encode()
+    assert from_text(Config.load(None, [f"namespace={stored}"], is_stored=True).text("namespace")) == {
+        "old": definition
+    }
 
 
 def test_a_second_line_of_the_same_name_gets_a_warning(tmp_path: Path) -> None:

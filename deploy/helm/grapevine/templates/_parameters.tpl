@@ -18,6 +18,9 @@ there is no parameter {{ $name }}: see docs/reference/parameters.md
 {{- range $lines }}
 {{- $text := regexReplaceAll `["']` (regexReplaceAll `\s+` (trim .) " ") "" }}
 {{- $valid := regexMatch ($rule.pattern | default "") $text }}
+{{- if and $valid $rule.forbidden }}
+{{- $valid = not (regexMatch $rule.forbidden $text) }}
+{{- end }}
 {{- if and $valid (hasKey $rule "low") (ne (lower $text) "auto") }}
 {{- $unit := regexFind "[a-z]*$" (lower $text) }}
 {{- $number := mulf (trimSuffix $unit (lower $text) | default "0") (get $units $unit) }}
