@@ -26,7 +26,7 @@ from client.resp import ErrorReply
 from client.slot_moves import Interrupted, is_moving, repeated_failure
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
-from deploy.backups.hand_over import hand_over_backups
+from deploy.backups.hand_over import hand_over_backups, stranded_backups
 from deploy.local.reshaping import foresee, shape_of
 from deploy.machines.survey import Survey, survey_when_ready
 from deploy.operations.consent import is_accepted
@@ -126,6 +126,7 @@ class _Removal:
         findings = await check_parameters(
             {each.address: each for each in found.views}, {}, replicas=after.replicas
         )
+        findings += await stranded_backups(found.views, sorted(map(str, (found.dead | found.lost).values())))
         of_apps = app_routers({each.address: each for each in found.views})
         voting = {each.place.machine for each in found.elsewhere if each.address not in of_apps}
         if any(each.address not in of_apps for each in found.here) and len(voting) < MACHINES_MIN:

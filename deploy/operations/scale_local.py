@@ -22,6 +22,7 @@ import trio
 
 from client.call import Refused, call_ok
 from client.errors import Failed
+from client.inspection.finding import Finding
 from client.inspection.member_health import disk_trouble
 from client.inspection.node_view import NodeView, observe_all
 from client.ports import BUS_OFFSET, can_bind, is_free
@@ -29,12 +30,13 @@ from client.slot_moves import Interrupted, is_moving, repeated_failure
 from client.text import many, some
 from client.topology import Address
 from deploy.advice.parameter_checks import check_parameters
-from deploy.backups.hand_over import hand_over_backups
+from deploy.backups.hand_over import hand_over_backups, stranded_backups
 from deploy.following.way_back import check_outside_replicas
 from deploy.launch.read import read_scaling
 from deploy.launch.resolve import resolve
 from deploy.local.access.own_login import enter_own
 from deploy.local.access.tls_files import ca_file
+from deploy.local.node_directory import KEPT_FOLDER
 from deploy.local.orders import WantedNodes, launcher_facts, reshape, supervised_record
 from deploy.local.own_members import refuse_neighbours
 from deploy.local.record import ClusterRecord, existing_record, read_record
@@ -86,7 +88,7 @@ async def scale(
     Args:
         shards, replicas: None keeps the current number.
         ending: the ports of replicas to remove first, if they still exist.
-        may_evict: False keeps the shards if fewer have no room for the data.
+        may_evict: False keeps the shards if fewer have no room for the data, or would cost a backup.
     """
     try:
         await _until_formed(directory, reporter, stop)
@@ -108,11 +110,9 @@ async def scale(
             if found is not None:
                 if found.moves:
                     await show_moves(reporter, found.nodes, found.moves, found.views)
-                if found.lacks_room and shape.shards < there.shards and not may_evict:
-                    raise Failed("the shards stay, because fewer have no room for the data")
-                findings = await check_parameters(found.views, {}, replicas=shape.replicas)
-                findings += check_outside_replicas(found.views, shape.shards)
-                if not await is_accepted(reporter, findings, stop, has_warned=found.lacks_room):
+                if shape.shards < there.shards and not may_evict:
+                    _refuse_loss(found)
+                if not await is_accepted(reporter, found.findings, stop, has_warned=found.lacks_room):
                     return 1
 
             if found is not None and not dry_run:
@@ -134,6 +134,13 @@ async def scale(
     return 0
 
 
+def _refuse_loss(found: Forecast) -> None:
+    if found.lacks_room:
+        raise Failed("the shards stay, because fewer have no room for the data")
+    for finding in found.stranded:
+        raise Failed(f"the shards stay: {finding}")
+
+
 def _is_placed_on_purpose(plan: ClusterPlan) -> bool:
     """Whether it was started with zones and with pinned replicas, as a request to the manager can ask."""
     return bool(plan.zones) and not plan.config.flag("cluster-allow-replica-migration")
@@ -152,6 +159,8 @@ class Forecast:
         shapes: the shapes to reach in turn. The current one comes first if a shard needs a new replica before
             it may receive slots.
         lacks_room: `text` has that warning.
+        stranded: about the backups that have a part at a node that is down.
+        findings: all that needs consent besides the room, including `stranded`.
     """
 
     text: str
@@ -160,7 +169,9 @@ class Forecast:
     views: Mapping[Address, NodeView]
     down: Sequence[int]
     shapes: Sequence[Shape]
-    lacks_room: bool = False
+    lacks_room: bool
+    stranded: Sequence[Finding]
+    findings: Sequence[Finding]
 
 
 async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Forecast | None:
@@ -214,7 +225,16 @@ async def forecast(plan: ClusterPlan, record: ClusterRecord, shape: Shape) -> Fo
     )
     if warning := await room_warning(everybody, moves, views.values()) or crowding:
         text += f"; {warning}"
-    return Forecast(text, everybody, moves, views, down, shapes, bool(warning))
+
+    absent = [f"node-{port}" for port in listed if port not in there]
+    folders = [plan.directory / name / KEPT_FOLDER for name in absent]
+    stranded = await stranded_backups(views.values(), absent, folders)
+    findings = [
+        *await check_parameters(views, {}, replicas=shape.replicas),
+        *check_outside_replicas(views, shape.shards),
+        *stranded,
+    ]
+    return Forecast(text, everybody, moves, views, down, shapes, bool(warning), stranded, findings)
 
 
 async def _see(plan: ClusterPlan) -> dict[Address, NodeView]:

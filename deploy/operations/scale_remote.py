@@ -6,6 +6,7 @@ any slots get their first roles from scale_first.py.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -15,13 +16,14 @@ from client.connection import ConnectionLost, NotConnected
 from client.errors import Failed, Obstacle, obstacle_of
 from client.inspection.app_hosts import servers_among
 from client.inspection.discovery import BUSY_TIMEOUT_MS, discover, explain_no_answer, members_at
+from client.inspection.finding import Finding
 from client.inspection.health import SPARES_ALLOWED, find_troubles
 from client.inspection.member_health import disk_trouble
 from client.inspection.node_view import NodeView, observe, observe_all
 from client.resp import ErrorReply
 from client.topology import Address, BadView
 from deploy.advice.parameter_checks import check_parameters
-from deploy.backups.hand_over import hand_over_backups
+from deploy.backups.hand_over import hand_over_backups, stranded_backups
 from deploy.following.way_back import check_outside_replicas
 from deploy.local.reshaping import dead_nodes, foresee, missed_replicas, nodes_of, shape_of
 from deploy.operations.consent import is_accepted
@@ -84,9 +86,7 @@ async def want(
             reporter.note(warning)
         for line in dead:
             reporter.note(f"{line.address} is down, so it does not count")
-        members = {view.address: view for view in views}
-        findings = await check_parameters(members, {}, replicas=shape.replicas)
-        findings += check_outside_replicas(members, shape.shards)
+        findings = await check_shape(views, shape)
         if not await is_accepted(reporter, findings, stop, has_warned=bool(warning)):
             return 1
         if dry_run:
@@ -97,12 +97,22 @@ async def want(
             await _spread(views, shape, reporter, stop)
     status = await reach(address, shape, reporter, stop)
     if status == 0:
-        await _prepare_surplus(address, shape, reporter)
+        await prepare_surplus(address, shape, reporter)
         await repair_placement(address, reporter, stop, dry_run=False)
     return status
 
 
-async def _prepare_surplus(address: Address, shape: Shape, reporter: Reporter) -> None:
+async def check_shape(views: Sequence[NodeView], shape: Shape) -> list[Finding]:
+    """What needs consent before these members get this shape, besides the room for the data."""
+    members = {view.address: view for view in views}
+    findings = await check_parameters(members, {}, replicas=shape.replicas)
+    findings += check_outside_replicas(members, shape.shards)
+    if any(view.owned for view in views) and shape.nodes < shape_of(views, None).nodes:
+        findings += await stranded_backups(views, [str(line.address) for line in dead_nodes(views)])
+    return findings
+
+
+async def prepare_surplus(address: Address, shape: Shape, reporter: Reporter) -> None:
     """The operator may stop any node without slots next, so none of them may keep a part of a backup."""
     views = (await discover(address))[1].values()
     nodes = [each for each in views if isinstance(each, NodeView) and each.role != "router"]

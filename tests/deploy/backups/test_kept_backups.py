@@ -16,7 +16,7 @@ from client.ports import free_port
 from client.topology import Address
 from deploy.backups import kept_backups
 from deploy.backups.backup_files import find_source
-from deploy.backups.hand_over import hand_over_backups
+from deploy.backups.hand_over import hand_over_backups, stranded_backups
 from deploy.backups.kept_backups import copy, find_kept, parameter_at
 from deploy.backups.verify import verify
 from node.backups.kept import Inventory
@@ -47,6 +47,25 @@ async def start_keeping(nursery, tmp_path, *settings):
     await call(address, "SET a 1")
     await make_kept([address], NAME)
     return address
+
+
+async def test_only_backups_that_need_a_node_that_is_down_are_named(nursery, tmp_path):
+    staying, down = addresses = (await start_ours(nursery, tmp_path, 2)).addresses
+    await make_kept(addresses, NAME)
+    views = [await observe(each, TIMEOUT_MS) for each in addresses]
+    folders = [folder_of(tmp_path, down).parent]
+    assert await stranded_backups(views[:1], []) == []
+    assert await stranded_backups(views[:1], ["b"], [tmp_path / "none"]) == []
+    for known in (None, folders):
+        (finding,) = await stranded_backups(views[:1], ["b"], known)
+        assert (finding.destroys, finding.text.endswith(f"restored: {NAME}")) == (True, True)
+
+    await call(staying, f"BACKUP ADOPT {views[1].id}")
+    assert await stranded_backups(views[:1], ["b"]) == await stranded_backups(views[:1], ["b"], folders) == []
+
+    await call(staying, "ACL SETUSER default -backup")
+    (finding,) = await stranded_backups(views[:1], ["b"])
+    assert (finding.destroys, "NOPERM" in finding.text) == (True, True)
 
 
 async def test_a_copy_has_every_part_also_after_its_node_has_handed_it_over(nursery, tmp_path):
