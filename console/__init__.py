@@ -9,8 +9,9 @@ jobs             runs long actions in the background
 survey           key analysis
 clients          the rates of users and clients, and closing their connections
 history          keeps the figures of the last hours (pure)
-data_connection  bounded connections to a database or a key, for the next three lines
+data_connection  bounded connections to a database or a key, for the next four lines
 key_search       finds keys; key_viewer and json_tree read them; key_changes changes them
+key_expiry       tells the TTL that a change leaves
 key_deletion     deletes the keys of a search
 audit            logs what browsers do, and lists the cluster's audit log
 indexes          search indexes and trial queries

@@ -5,10 +5,10 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -48,6 +48,7 @@ class ConfirmedAction:
         typed: the text that the user must type to confirm; '' for none.
         audited: its words in the audit log; empty for the action's name and fields.
         warned: `text` has its warnings already.
+        pinned: fields that the confirmation sends back, so that the second plan is the one that `text` names.
     """
 
     text: str
@@ -57,6 +58,7 @@ class ConfirmedAction:
     audited: Sequence[bytes] = ()
     moves: Sequence[Move] = ()  # of slots, which need room at their targets
     warned: bool = False
+    pinned: Mapping[str, str] = field(default_factory=dict)
 
 
 def plan(name: str, fields: Mapping[str, str], members: Views) -> ConfirmedAction:
@@ -68,7 +70,7 @@ def plan(name: str, fields: Mapping[str, str], members: Views) -> ConfirmedActio
     if name == "failover":
         return _failover(fields.get("node", ""), members)
     if name == "backup":
-        return _backup(members)
+        return _backup(fields, members)
     if name == "rebalance":
         return _rebalance(members)
     if name == "parameter":
@@ -120,12 +122,20 @@ def _failover(node: str, members: Views) -> ConfirmedAction:
     )
 
 
-def _backup(members: Views) -> ConfirmedAction:
+def backup_name(fields: Mapping[str, str], prefix: str) -> str:
+    """The name that the dialog has shown, or a new one. Raises ActionFailed for any other name."""
+    name = fields.get("backup") or f"{prefix}-{time.strftime('%Y-%m-%d-%H%M%S', time.gmtime())}"
+    if not re.fullmatch(rf"{re.escape(prefix)}-[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}-[0-9]{{6}}", name):
+        raise ActionFailed(f"the console does not name a backup {name!r:.80}")
+    return name
+
+
+def _backup(fields: Mapping[str, str], members: Views) -> ConfirmedAction:
     found = primaries(members)
     if not found:
         raise ActionFailed("no primary serves slots, so there is nothing to back up")
     require_all_shards(members)
-    name = time.strftime("console-%Y-%m-%d-%H%M%S", time.gmtime())
+    name = backup_name(fields, "console")
     used = sum(
         each.data_bytes for where, each in members.items() if isinstance(each, NodeView) and where in found
     )
@@ -144,6 +154,7 @@ def _backup(members: Views) -> ConfirmedAction:
         " `grapevine backups --copy` copies it elsewhere.",
         do,
         long=True,
+        pinned={"backup": name},
     )
 
 
@@ -184,16 +195,33 @@ def _rebalance(members: Views) -> ConfirmedAction:
     )
 
 
+def describe_value(name: str, value: str) -> str:
+    """A parameter's typed value for a dialog.
+
+    Raises:
+        ActionFailed: it is invalid. That includes a size without a number, which CONFIG SET takes for 0.
+    """
+    row = _PARAMETERS.get(name)
+    if row is None:
+        return value or "empty"
+    try:
+        parsed = row.kind.parse(value, row.default)
+    except BadValue as error:
+        raise ActionFailed(f"{name}: {error}") from None
+
+    is_zero = parsed == 0 and not isinstance(parsed, bool)
+    if (is_zero and "0" not in value) or (not value and row.kind.show(parsed)):
+        raise ActionFailed(f"{name} needs a {'number' if is_zero else 'value'}")
+    return f"{value} (no limit)" if is_zero and name == "maxmemory" else value or "empty"
+
+
 def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
     row = _PARAMETERS.get(name)
     if row is None:
         raise ActionFailed(f"parameter {name!r} is unknown or cannot be changed in the console")
     if not row.runtime:
         raise ActionFailed(f"{name} cannot change while servers run: set it at startup")
-    try:
-        row.kind.parse(value, row.default)
-    except BadValue as error:
-        raise ActionFailed(f"{name}: {error}") from None
+    shown = describe_value(name, value)
 
     is_cluster, why = member_with_settings(members) is not None, why_not_shared(row)
     if is_cluster and why and (name == "zone" or "announce-" in name or name.endswith("-port")):
@@ -204,7 +232,7 @@ def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
         if has_file and not row.grapevine_only:
             how_long = "until the drop-in stops. CONFIG REWRITE makes it last"
         return ConfirmedAction(
-            f"{name} becomes {value or 'empty'} on all members, {how_long}."
+            f"{name} becomes {shown} on all members, {how_long}."
             f" grapevine config reset {name} takes that back.",
             partial(_set_in_cluster, name, value, members),
         )
@@ -212,7 +240,7 @@ def _parameter(name: str, value: str, members: Views) -> ConfirmedAction:
     silent = [str(where) for where, each in members.items() if isinstance(each, str)]
     targets = [where for where, each in members.items() if isinstance(each, NodeView)]
     text = (
-        f"{name} becomes {value or 'empty'} on all {len(targets)} members until they restart. To make"
+        f"{name} becomes {shown} on all {len(targets)} members until they restart. To make"
         " it permanent, add it to their configuration."
     )
     if silent:
@@ -271,19 +299,33 @@ def _why(reply: Reply) -> str:
 
 
 async def parameters(members: Views) -> list[dict[str, object]]:
-    """All parameters except secrets, with each member's value."""
+    """All parameters except secrets, with each member's value.
+
+    Raises:
+        ActionFailed: the user may not read them, or no member tells them.
+    """
     found: dict[str, dict[str, list[str]]] = {}
+    failures: list[str] = []
 
     async def ask(view: NodeView) -> None:
-        with suppress(Failed):
-            for name, value in (await values_at(view)).items():
-                shown = value.encode(errors="surrogateescape").decode(errors="replace")
-                found.setdefault(name, {}).setdefault(shown, []).append(str(view.address))
+        try:
+            values = await values_at(view)
+        except Failed as error:
+            failures.append(str(error))
+            return
+        for name, value in values.items():
+            shown = value.encode(errors="surrogateescape").decode(errors="replace")
+            found.setdefault(name, {}).setdefault(shown, []).append(str(view.address))
 
     async with trio.open_nursery() as nursery:
         for each in members.values():
             if isinstance(each, NodeView):
                 nursery.start_soon(ask, each)
+
+    # A router answers another command than the nodes, and its values alone would pass for theirs.
+    denials = [each for each in failures if "NOPERM" in each and "config|get" in each]
+    if denials or (failures and not found):
+        raise ActionFailed(min(denials or failures))
     return [
         {
             "name": row.name, "unit": row.unit, "doc": row.doc, "runtime": row.runtime,

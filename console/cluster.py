@@ -23,7 +23,7 @@ from console.audit import action_words, list_audit, record
 from console.authentication import HttpRefusal, Json, Work
 from console.clients import ClientsView, plan_disconnection
 from console.data_connection import database_argument, holders, home_of_database, number_argument
-from console.harm import harm_of_action, harm_of_command, warnings
+from console.harm import harm_of_action, harm_of_command
 from console.history import FROM_HISTOGRAM, KEPT_S, History
 from console.indexes import list_indexes, try_query
 from console.jobs import Jobs
@@ -36,6 +36,7 @@ from console.namespaces import list_namespaces, plan_namespace
 from console.page_state import build_state
 from console.sessions import IDLE_S, LoginSession
 from console.survey import Survey, survey
+from console.text import warnings
 from console.users import list_users
 from node.command_table import CommandSpec
 from node.monitoring.slices import run_in_slices
@@ -204,7 +205,11 @@ class ClusterPages:
         return await cached.clients.rates(cached.members)
 
     async def _parameters(self, session: LoginSession, _arguments: Json) -> Json:
-        return {"parameters": await actions.parameters((await self._observe(session)).members)}
+        cached = await self._observe(session)
+        try:
+            return {"parameters": await actions.parameters(cached.members)}
+        except actions.ActionFailed as error:
+            raise HttpRefusal.of_member(str(error)) from None
 
     async def _backups(self, session: LoginSession, _arguments: Json) -> Json:
         cached = await self._observe(session)
@@ -257,7 +262,7 @@ class ClusterPages:
         return {}
 
     async def _run_line(self, session: LoginSession, arguments: Json) -> Json:
-        """Runs a typed command in database `db`. `node`: an address, 'primaries', or '' to route by key."""
+        """Runs a typed command in database `db`. `node`: an address, 'primaries', or '' for the usual way."""
         try:
             words, spec = command_box.read_line(str(arguments.get("line", "")).encode("utf-8", "replace"))
         except command_box.CannotRun as error:
@@ -273,7 +278,12 @@ class ClusterPages:
         if node == "primaries" and has_key and in_cluster:
             node = ""  # each primary would redirect to the key's owner, which would run it as often
         missing = ""
-        if node == "primaries" or (not node and command_box.is_for_all_shards(words, spec)):
+        if not node and (
+            proxies := _proxies(cached.members)
+        ):  # there, applications and redis-cli send it too
+            chosen = proxies[:1]
+            missing = missing_shards(cached.members) if command_box.is_for_all_shards(words, spec) else ""
+        elif node == "primaries" or (not node and command_box.is_for_all_shards(words, spec)):
             chosen, missing = primaries, missing_shards(cached.members)
         elif node:
             chosen = [each for each in _answering(cached.members) if str(each) == node]
@@ -307,8 +317,16 @@ class ClusterPages:
             is_script = spec.console == "script" and bool(spec.key_specs)  # only the node sees what it runs
             if public := [words[0].upper()] if is_script else spec.audited(words):
                 record(self._audit, session, public, database, "ok" if results == {"ok"} else UNCONFIRMED)
-        shown = [{"node": str(each), "text": replies[each]} for each in chosen]
+        shown = [
+            {"node": "" if has_key and in_cluster else str(each), "text": replies[each]} for each in chosen
+        ]
         return {"replies": shown + [{"node": "", "text": f"(incomplete) {missing}"}] * bool(missing), **echo}
+
+
+def _proxies(members: Views) -> list[Address]:
+    """The routers that stand for one server, as in a drop-in."""
+    views = (each for each in members.values() if isinstance(each, NodeView))
+    return [each.address for each in views if each.info.get("grapevine_router_mode") == "proxy"]
 
 
 def _answering(members: Views) -> list[Address]:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from client.errors import Failed
 from client.inspection.cluster_view import ClusterView, missing_shards
 from client.inspection.node_view import Views
 from console.actions import ActionFailed, ConfirmedAction
 from console.scaling import wanted_shape
+from console.text import warnings
 from deploy.advice.parameter_checks import check_parameters
 from deploy.advice.unknown_users import unknown_users_in
 from deploy.local.reshaping import foresee
@@ -18,11 +19,6 @@ from deploy.operations.roles import planned_nodes
 from deploy.spec.settings import SharedSettings
 from node.config.namespace_definitions import parse_definition
 from node.config.parameter_kinds import BadValue
-
-
-def warnings(findings: Iterable[object]) -> str:
-    """A paragraph for each, to follow the text of a dialog."""
-    return "".join(f"\n\nWarning: {str(each).removeprefix('warning: ').rstrip('.')}." for each in findings)
 
 
 async def harm_of_action(

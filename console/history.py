@@ -126,7 +126,10 @@ class History:
 
     def _mark(self, nodes: Sequence[NodeView], unix_s: float) -> None:
         for entry in (each for view in nodes for each in failovers_of(view) if each.ms("new-epoch")):
-            self._marks[entry.unix_ms / 1000, f"{entry.node} became primary"] = "failover"
+            at_s, text = entry.unix_ms / 1000, f"{entry.node} became primary"
+            if not any(when == at_s and known.startswith(text) for when, known in self._marks):
+                shard = self._shard_names.get(entry.text("shard"))  # its name may change later
+                self._marks[at_s, f"{text} of {shard}" if shard else text] = "failover"
         if lines := next((view.lines for view in nodes if view.lines), ()):
             shares = sorted(
                 sum(last - first + 1 for first, last in each.slots) for each in lines if each.slots

@@ -51,7 +51,7 @@ class Jobs:
             ActionFailed: it failed, or the typed confirmation is wrong.
         """
         if arguments.get("sure") is not True:
-            return {"ask": action.text, "type": action.typed}
+            return {"ask": action.text, "type": action.typed, "pinned": dict(action.pinned)}
         if action.typed and arguments.get("typed") != action.typed:
             raise ActionFailed(f"nothing has changed: type {action.typed} to confirm")
         if not action.long:

@@ -5,7 +5,7 @@ No change creates a key, and an edit is refused if the value is no longer the on
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from client.inspection.node_view import Views
@@ -24,6 +24,8 @@ from console.data_connection import (
     open_key,
 )
 from console.json_tree import JSON_TYPE, path_argument
+from console.key_expiry import KeyExpiry, read_expiry
+from console.text import differing_parts
 from deploy.local.report import Reporter
 
 TTL_S_MAX: Final = 100 * 365 * 86_400
@@ -60,40 +62,49 @@ async def plan_change(members: Views, arguments: Json) -> ConfirmedAction:
         ActionFailed: the key's type has no such change.
     """
     database, key = database_argument(arguments), bytes_argument(arguments, "key")
-    async with open_key(members, database, key) as (_, kind):
-        change = _change(kind, key, f"{plain(key)} in database {database}", arguments)
+    async with open_key(members, database, key) as (node, kind):
+        expiry = await read_expiry(node, database, key)
+    change = _change(kind, key, f"{plain(key)} in database {database}", expiry, arguments)
 
     async def do(_reporter: Reporter) -> str:
         async with open_key(members, database, key) as (node, _):
             await _apply(node, key, change)
-        return f"{plain(key)} is {'deleted' if arguments['change'] == 'delete' else 'changed'}."
+            if arguments["change"] == "delete":
+                return f"{plain(key)} is deleted."
+            (ttl_s,) = await node.pipeline([("TTL", key)])
+        expires = f", and expires in {ttl_s:,} seconds" if isinstance(ttl_s, int) and ttl_s >= 0 else ""
+        return f"{plain(key)} is changed{expires}."
 
     return ConfirmedAction(change.text, do)
 
 
-def _change(kind: str, key: bytes, named: str, arguments: Json) -> Change:
+def _change(kind: str, key: bytes, named: str, expiry: KeyExpiry, arguments: Json) -> Change:
     if arguments.get("type", kind) != kind:
         raise ActionFailed(CHANGED)
     match arguments.get("change"):
         case "delete":
             return Change(f"The {kind} {named} is deleted permanently.", ("UNLINK", key))
         case "expire" if arguments.get("seconds") == "":
-            return Change(f"{named} no longer expires.", ("PERSIST", key), counts=False)
+            return Change(expiry.after_persist(named), ("PERSIST", key), counts=False)
         case "expire":
             if not (seconds := number_argument(arguments, "seconds", TTL_S_MAX)):
                 raise ActionFailed("a TTL is at least 1 second; leave it empty for none")
-            return Change(f"{named} is deleted in {seconds:,} seconds.", ("EXPIRE", key, seconds))
+            return Change(expiry.after_expire(named, seconds), ("EXPIRE", key, seconds))
         case "edit":
-            return _edit(kind, key, named, arguments)
+            edit = _edit(kind, key, named, arguments)
+            return replace(edit, text=edit.text + expiry.after_write())
         case "remove" if kind in REMOVALS:
             (command, noun), item = REMOVALS[kind], bytes_argument(arguments, "item")
-            return Change(f"{noun} {plain(item)} of {named} is deleted permanently.", (command, key, item))
+            text = f"{noun} {plain(item)} of {named} is deleted permanently."
+            return Change(text + expiry.after_write(), (command, key, item))
     raise ActionFailed(f"a {kind} has no change {arguments.get('change')!r:.40}")
 
 
 def _edit(kind: str, key: bytes, named: str, arguments: Json) -> Change:
     old, value = bytes_argument(arguments, "old"), bytes_argument(arguments, "value")
-    effect = f"changes from\n\n{plain(old, 300, lines=True)}\n\nto\n\n{plain(value, 300, lines=True)}"
+    if value == old:
+        raise ActionFailed("the value is the same as before: change it, or cancel")
+    effect = "changes from\n\n{}\n\nto\n\n{}".format(*differing_parts(old, value))
     if kind == "string":
         return Change(f"{named} {effect}", ("SET", key, value, "IFEQ", old, "KEEPTTL"))
     if kind == JSON_TYPE:

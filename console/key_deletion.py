@@ -12,7 +12,7 @@ from client.text import many, plain
 from console.actions import ActionFailed, ConfirmedAction, primaries, require_all_shards
 from console.authentication import Json
 from console.data_connection import bytes_argument, database_argument
-from console.key_search import glob_argument
+from console.key_search import glob_argument, literal_of, look_up, names_in
 from deploy.local.report import Reporter
 from deploy.operations.pattern_deletion import PatternDeletion
 
@@ -33,6 +33,15 @@ async def plan_deletion(members: Views, arguments: Json) -> ConfirmedAction:
     if not seeds:
         raise ActionFailed("no primary answers")
     require_all_shards(members)
+
+    # The search lists the key of exactly this name, but as a pattern the name stands for other keys.
+    others = [name for name in names_in(str(arguments["pattern"])) if name != literal_of(glob)]
+    if listed := await look_up(members, database, others, kind):
+        raise ActionFailed(
+            f"{listed[0]['key']['text']} is the name of a key, and also a pattern for other keys: open that"
+            " key to delete it, or write the pattern in another way"
+        )
+
     if any(isinstance(each, NodeView) and each.cluster for each in members.values()):
         del seeds[1:]  # one leads to the others
     named = f"{plain(glob)}{f' with type {plain(kind)}' if kind else ''} in database {database}"

@@ -22,7 +22,7 @@ from console.data_connection import (
     open_database,
     open_key,
 )
-from console.text import cell, typed_glob
+from console.text import bytes_of, cell, typed_glob
 from gossip.slots import slot_of
 
 PAGE_KEYS: Final = 50  # a page ends with the SCAN step that reaches this number
@@ -48,6 +48,18 @@ def literal_of(glob: bytes) -> bytes | None:
     return re.sub(rb"(?s)\\(.)", rb"\1", glob)
 
 
+def names_in(pattern: str) -> list[bytes]:
+    """The names that a typed pattern may stand for, though it need not match them. The likeliest is first.
+
+    They are its text as the page shows names, its text as an application has it, and its only match.
+    """
+    raw = pattern.encode("utf-8", "replace")
+    names = [bytes_of(raw.decode()), raw] if re.search(r"[\[\\]", pattern) else []
+    if (only := literal_of(typed_glob(pattern))) is not None:
+        names.append(only)
+    return list(dict.fromkeys(names))
+
+
 async def search_keys(members: Views, arguments: Json) -> Json:
     """One page of the keys that the user may access.
 
@@ -57,13 +69,12 @@ async def search_keys(members: Views, arguments: Json) -> Json:
         HttpRefusal: bad arguments, a refusal by a node, or a primary that has changed since that page.
     """
     database, kind = database_argument(arguments), bytes_argument(arguments, "type", "")
-    glob = glob_argument(arguments)
-    if (name := literal_of(glob)) is not None:
-        return {
-            "keys": await _look_up(members, database, name, kind),
-            "next": "",
-            "unsearched": missing_shards(members),
-        }
+    glob, exact = glob_argument(arguments), names_in(str(arguments.get("pattern") or "*"))
+    only = literal_of(glob)
+    named = [] if arguments.get("at") else await look_up(members, database, exact, kind, only)
+    if only is not None:
+        return {"keys": named, "next": "", "unsearched": missing_shards(members)}
+
     places = holders(members)
     address, _, position = str(arguments.get("at") or f"{places[0]}/0").rpartition("/")
     if address not in map(str, places):
@@ -84,7 +95,8 @@ async def search_keys(members: Views, arguments: Json) -> Json:
             while True:
                 following, names = as_list(await node.ask("SCAN", cursor, "COUNT", step, *options))
                 cursor = as_bytes(following)
-                types, count = await types_of(node, [as_bytes(each) for each in as_list(names)])
+                unlisted = [key for key in map(as_bytes, as_list(names)) if key not in exact]
+                types, count = await types_of(node, unlisted)
                 rows += await describe(members, node, types)
                 refused += count
                 if cursor == b"0" or is_full():
@@ -94,21 +106,33 @@ async def search_keys(members: Views, arguments: Json) -> Json:
         if is_full():
             break
     return {
-        "keys": sorted(rows, key=lambda row: row["key"]["text"]),
+        "keys": named + sorted(rows, key=lambda row: row["key"]["text"]),
         "next": f"{places[0]}/{cursor.decode()}" if places else "",
         "omitted": refused,
         "unsearched": missing_shards(members),
     }
 
 
-async def _look_up(members: Views, database: int, key: bytes, kind: bytes) -> list[Json]:
-    try:
-        async with open_key(members, database, key) as (node, found):
-            return await describe(members, node, {key: found}) if kind in (b"", found.encode()) else []
-    except HttpRefusal as error:
-        if error.status != 404:
-            raise
-        return []
+async def look_up(
+    members: Views, database: int, keys: Sequence[bytes], kind: bytes, needed: bytes | None = None
+) -> list[Json]:
+    """Describes those of these keys that exist, have this type if one is given, and are within reach.
+
+    Raises:
+        HttpRefusal: none is found, and `needed` is out of reach. The others are only guesses.
+    """
+    rows: list[Json] = []
+    refusal = None
+    for key in keys:
+        try:
+            async with open_key(members, database, key) as (node, found):
+                rows += await describe(members, node, {key: found}) if kind in (b"", found.encode()) else []
+        except HttpRefusal as error:
+            if key == needed and error.status != 404:
+                refusal = error
+    if refusal is not None and not rows:
+        raise refusal
+    return rows
 
 
 async def types_of(node: DataConnection, keys: Sequence[bytes]) -> tuple[dict[bytes, str], int]:

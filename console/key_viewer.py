@@ -14,6 +14,7 @@ from console.authentication import HttpRefusal, Json
 from console.data_connection import (
     RECEIVED_BYTES_MAX,
     DataConnection,
+    Words,
     as_bytes,
     as_fields,
     as_int,
@@ -24,7 +25,7 @@ from console.data_connection import (
     open_key,
 )
 from console.json_tree import JSON_TYPE, json_children
-from console.key_search import describe, literal_of
+from console.key_search import describe, literal_of, names_in
 from console.text import CELL_BYTES_MAX, cell, text_of, typed_glob
 
 PAGE_ITEMS: Final = 50
@@ -54,18 +55,28 @@ class OpenKey:
             raise HttpRefusal(413, f"its items take {size(item_bytes)} on average: use redis-cli")
         return max(1, min(PAGE_ITEMS, PAGE_BYTES // max(1, item_bytes)))
 
-    @property
-    def glob(self) -> bytes:
-        return typed_glob(str(self.arguments.get("match") or "*"))
+    async def find(self, exists: str, scan: str, count: int, *options: str) -> tuple[list[bytes], str]:
+        """One page of the fields or members that `match` names or matches, and the next cursor.
 
-    async def scan(self, command: str, count: int, *options: str) -> tuple[list[bytes], str]:
+        Args:
+            exists, scan: the commands that test one name, and that scan.
+        """
+        pattern = str(self.arguments.get("match") or "*")
+        glob, exact = typed_glob(pattern), names_in(pattern)
+        named = [] if self.arguments.get("at") else exact
+        named = [name for name in named if as_int(await self.node.ask(exists, self.key, name))]
+        if literal_of(glob) is not None:
+            return named, ""
+
+        names, following = await self._scan(scan, glob, count, options)
+        return named + [name for name in names if name not in exact], following
+
+    async def _scan(self, command: str, glob: bytes, count: int, options: Words) -> tuple[list[bytes], str]:
         """Scans until it has `count` names, or for a limited number of steps. Returns the next cursor too."""
         cursor = b"%d" % number_argument(self.arguments, "at", (1 << 64) - 1)
         names: list[bytes] = []
         for _ in range(FILTERED_STEPS_MAX):
-            reply = await self.node.ask(
-                command, self.key, cursor, "MATCH", self.glob, "COUNT", count, *options
-            )
+            reply = await self.node.ask(command, self.key, cursor, "MATCH", glob, "COUNT", count, *options)
             following, found = as_list(reply)
             cursor = as_bytes(following)
             names += map(as_bytes, as_list(found))
@@ -112,10 +123,7 @@ async def _string(opened: OpenKey) -> Json:
 async def _hash(opened: OpenKey) -> Json:
     node, key = opened.node, opened.key
     length = await opened.length("HLEN")
-    if (name := literal_of(opened.glob)) is not None:
-        fields, following = [name] * as_int(await node.ask("HEXISTS", key, name)), ""
-    else:
-        fields, following = await opened.scan("HSCAN", PAGE_ITEMS, "NOVALUES")
+    fields, following = await opened.find("HEXISTS", "HSCAN", PAGE_ITEMS, "NOVALUES")
     lengths = await node.pipeline([("HSTRLEN", key, field) for field in fields])
     sizes = dict(zip(fields, map(as_int, lengths), strict=True))
     small = [field for field in fields if sizes[field] <= CELL_BYTES_MAX]
@@ -136,10 +144,9 @@ async def _hash(opened: OpenKey) -> Json:
 
 async def _set(opened: OpenKey) -> Json:
     length = await opened.length("SCARD")
-    if (name := literal_of(opened.glob)) is not None:
-        names, following = [name] * as_int(await opened.node.ask("SISMEMBER", opened.key, name)), ""
-    else:
-        names, following = await opened.scan("SSCAN", opened.page_items(length))
+    is_scanned = literal_of(typed_glob(str(opened.arguments.get("match") or "*"))) is None
+    count = opened.page_items(length) if is_scanned else 1  # a name is found however large the others are
+    names, following = await opened.find("SISMEMBER", "SSCAN", count)
     return {"length": length, "rows": [{"item": cell(name)} for name in names], "next": following}
 
 

@@ -11,6 +11,7 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
+from client.inspection.cluster_view import Row
 from client.inspection.discovery import strangers_among
 from client.inspection.failover_history import ElectionReport, parse_accounts
 from client.inspection.node_view import POLLING, QUESTIONS, NodeView, Views, observe_all
@@ -206,6 +207,16 @@ def failovers_of(view: NodeView) -> list[ElectionReport]:
     """A member's failover log."""
     _, _, reply = view.extra
     return parse_accounts(view.address, reply)
+
+
+def shard_numbers(members: Views, rows: Iterable[Row]) -> dict[str, int]:
+    """The number of each shard that has an answering member, by the id that a failover log has."""
+    numbers = {row.address: row.shard for row in rows if row.shard}
+    return {
+        view.info["grapevine_shard_id"]: numbers[str(address)]
+        for address, view in members.items()
+        if isinstance(view, NodeView) and "grapevine_shard_id" in view.info and str(address) in numbers
+    }
 
 
 def _about_keys(writes: bool) -> frozenset[bytes]:

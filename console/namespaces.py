@@ -19,9 +19,9 @@ from console.data_connection import (
     holders,
     open_member,
 )
-from console.harm import warnings
 from console.members import denied_commands
 from console.survey import pattern_of
+from console.text import warnings
 from deploy.advice.hit_ratio import hit_ratio_advice
 from deploy.local.report import Reporter
 from deploy.operations.namespaces import (
@@ -32,7 +32,7 @@ from deploy.operations.namespaces import (
     read_definitions,
     set_words,
 )
-from node.config.namespace_definitions import Definition
+from node.config.namespace_definitions import Definition, check_prefix
 from node.config.parameter_kinds import BadValue
 
 
@@ -98,7 +98,7 @@ async def plan_namespace(members: Views, arguments: Json) -> ConfirmedAction:
     try:
         present = await read_definitions(shards)
         if not change:
-            prefixes = tuple(filter(None, [_field(arguments, "prefix")]))
+            prefixes = tuple(filter(None, [check_prefix(_field(arguments, "prefix"))]))
             new = changed(Definition(name, database_argument(arguments), prefixes), options)
             if name in present:
                 raise ActionFailed(f"namespace {name} exists: choose another name, or edit that one")
@@ -123,7 +123,19 @@ async def plan_namespace(members: Views, arguments: Json) -> ConfirmedAction:
         text = f"The namespace {name} ends, with its quota, TTLs and protection."
         text += warnings(findings) or " Its keys stay."
         return ConfirmedAction(f"{text}\n\nTo get it back: NAMESPACE SET {old}", do)
-    return ConfirmedAction(f"{' '.join(_describe(new))}{warnings(findings)}\n\nNAMESPACE SET {new}", do)
+    text = " ".join([*_describe(new), *(_ended_limits(old, new) if old else ())])
+    return ConfirmedAction(f"{text}{warnings(findings)}\n\nNAMESPACE SET {new}", do)
+
+
+def _ended_limits(old: Definition, new: Definition) -> list[str]:
+    """A field that is left empty removes its limit."""
+    limits = (
+        (f"quota of {old.maxmemory}", old.maxmemory != "0" and new.maxmemory == "0"),
+        ("protection from eviction", not old.evicts and new.evicts),
+        (f"default TTL of {old.default_ttl_s:,} s", old.default_ttl_s and not new.default_ttl_s),
+        (f"longest TTL of {old.max_ttl_s:,} s", old.max_ttl_s and not new.max_ttl_s),
+    )
+    return [f"Its {name} ends." for name, ends in limits if ends]
 
 
 def _describe(definition: Definition) -> list[str]:

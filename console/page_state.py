@@ -14,7 +14,7 @@ from client.inspection.health import read_only_state
 from client.inspection.node_view import NodeView, Views, keys_by_database
 from client.text import many, plain
 from console.advice import advise
-from console.members import SampleRates, client_count, hit_ratio, percentile, slow_log_of
+from console.members import SampleRates, client_count, hit_ratio, percentile, shard_numbers, slow_log_of
 from deploy.advice.compression import compression_in_use
 from deploy.advice.hit_ratio import Measured, hit_ratio_advice
 from gossip.shape import Shape
@@ -44,6 +44,7 @@ def build_state(
     rows = build_rows(members)
     views = {str(address): each for address, each in members.items() if isinstance(each, NodeView)}
     names = {row.id: row.address for row in rows if row.id}
+    shards = shard_numbers(members, rows)
     advice = advise(members, rows)
     forecast = hit_ratio_advice(members)
     return {
@@ -59,7 +60,7 @@ def build_state(
         "key_counts": _key_counts(members),
         "members": [_member(row, views.get(row.address), rates.get(row.address)) for row in rows],
         "slow": _slow(views),
-        "failovers": [_failover(each, names) for each in elections],
+        "failovers": [_failover(each, names, shards) for each in elections],
     }
 
 
@@ -171,15 +172,19 @@ def _slow(views: Mapping[str, NodeView]) -> list[Json]:
     ]
 
 
-def _failover(entry: ElectionReport, names: Mapping[str, str]) -> Json:
+def _failover(entry: ElectionReport, names: Mapping[str, str], shards: Mapping[str, int]) -> Json:
     old = entry.text("old-primary")
-    old = names.get(old, old[:8])
+    old = names.get(old, f"the former member {old[:8]}")
     won = bool(entry.ms("new-epoch"))
-    title = (
-        f"{entry.node} took over from {old}"
-        if won
-        else f"{entry.node} was a candidate in the shard of {old}: {entry.text('outcome')}"
-    )
+
+    # A primary that has restarted stands for election in its own shard.
+    if old == str(entry.node):
+        title = "became primary again" if won else f"asked to be primary again: {entry.text('outcome')}"
+    else:
+        title = f"took over from {old}" if won else f"asked to take over from {old}: {entry.text('outcome')}"
+    number = shards.get(entry.text("shard"))
+    title = f"{f'Shard {number}: ' if number else ''}{entry.node} {title}"
+
     steps = [("reason", entry.text("reason"))]
     if won:
         steps.append(("lost", entry.text("lost")))

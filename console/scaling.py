@@ -22,12 +22,13 @@ from client.errors import Failed
 from client.inspection.node_view import NodeView, Views
 from client.topology import Address, BadView
 from console.actions import ActionFailed, ConfirmedAction
+from console.text import warnings
 from deploy.local.ports import cluster_directory
 from deploy.local.record import RecordError, read_record
 from deploy.local.report import Reporter
 from deploy.local.spawn import grapevine_argv, last_words
 from deploy.operations.scale_local import forecast, scalable
-from deploy.operations.scale_remote import reach
+from deploy.operations.scale_remote import check_shape, prepare_surplus, reach
 from gossip.shape import Shape, ShapeError
 
 READ_BYTES: Final = 4_096
@@ -50,7 +51,8 @@ async def plan_scale(fields: Mapping[str, str], members: Views) -> ConfirmedActi
         raise ActionFailed("a stand-alone node cannot be scaled")
     home = _home(members)
     if home is None:
-        return _set_wanted_shape(shape, nodes)
+        views = [each for each in members.values() if isinstance(each, NodeView)]
+        return _set_wanted_shape(shape, nodes, warnings(await check_shape(views, shape)))
     directory, address = home
     await _check_rights(address)
     try:
@@ -60,12 +62,18 @@ async def plan_scale(fields: Mapping[str, str], members: Views) -> ConfirmedActi
         raise ActionFailed(str(error)) from None
     if found is None:
         raise ActionFailed(f"the cluster has {shape} already")
+
+    # The command runs with --yes, so the dialog has to ask all that it would.
+    down = " ".join(map(str, found.down))
+    if fields.get("down", down) != down:
+        raise ActionFailed("nothing has changed: a node has failed or returned meanwhile, so check again")
     words = ["scale", "--yes", "--dir", str(directory), "--shards", str(shape.shards)]
     words += ["--replicas", str(shape.replicas)]
     text = f"The cluster goes {found.text}. It stays available."
     if shape.nodes < len(nodes):
         text += " Surplus nodes hand over their slots, then they and their files are removed."
-    return ConfirmedAction(text, partial(_scale, words), long=True, warned=True)
+    text += warnings(found.findings)
+    return ConfirmedAction(text, partial(_scale, words), long=True, warned=True, pinned={"down": down})
 
 
 def wanted_shape(fields: Mapping[str, str]) -> Shape:
@@ -78,7 +86,7 @@ def wanted_shape(fields: Mapping[str, str]) -> Shape:
         raise ActionFailed("enter the number of shards and of replicas per shard") from None
 
 
-def _set_wanted_shape(shape: Shape, nodes: Sequence[Address]) -> ConfirmedAction:
+def _set_wanted_shape(shape: Shape, nodes: Sequence[Address], harm: str) -> ConfirmedAction:
     """Scales a cluster whose processes the operator starts and stops."""
     more = shape.nodes - len(nodes)
     text = f"The cluster will have {shape}. It redistributes slots and replicas, and stays available."
@@ -90,11 +98,12 @@ def _set_wanted_shape(shape: Shape, nodes: Sequence[Address]) -> ConfirmedAction
     async def do(reporter: Reporter) -> str:
         try:
             await reach(nodes[0], shape, reporter, trio.Event())
+            await prepare_surplus(nodes[0], shape, reporter)
         except (Failed, NoAnswer, BadView) as error:
             raise ActionFailed(str(error)) from None
         return f"The cluster has {shape}."
 
-    return ConfirmedAction(text, do, long=True)
+    return ConfirmedAction(text + harm, do, long=True)
 
 
 def _home(members: Views) -> tuple[Path, Address] | None:

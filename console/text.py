@@ -6,13 +6,16 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
-from client.text import escape
+from client.text import escape, many
 from deploy.operations.pattern_deletion import glob_of
 
 CELL_BYTES_MAX: Final = 16_384  # of a name or value that the page can address or edit
 PREVIEW_BYTES: Final = 200  # of a longer one
+SHOWN_CHARS: Final = 300  # of each side of an edit
+CONTEXT_CHARS: Final = 60  # before and after what an edit changes in a longer value
 _HEX: Final = "x[0-9a-fA-F]{2}"
 
 
@@ -36,6 +39,38 @@ def cell(data: bytes, *, lines: bool = False) -> dict[str, object]:
     whole = len(data) <= CELL_BYTES_MAX
     text = text_of(data if whole else data[:PREVIEW_BYTES], lines=lines)
     return {"text": text, "bytes": len(data), "whole": whole}
+
+
+def differing_parts(old: bytes, new: bytes) -> tuple[str, str]:
+    """Both sides of an edit. Long ones are cut so that the first and the last difference show."""
+    before, after = text_of(old, lines=True), text_of(new, lines=True)
+    head = tail = 0
+    if max(len(before), len(after)) > SHOWN_CHARS:
+        same = _common_length(before, after)
+        head = max(0, same - CONTEXT_CHARS)
+        tail = max(0, _common_length(before[same:][::-1], after[same:][::-1]) - CONTEXT_CHARS)
+
+    def shown(text: str) -> str:
+        part, half = text[head : len(text) - tail], SHOWN_CHARS // 2
+        if len(part) > SHOWN_CHARS:
+            part = f"{part[:half]}{_omitted(len(part) - SHOWN_CHARS, 'more')}{part[-half:]}"
+        return f"{_omitted(head, 'unchanged')}{part}{_omitted(tail, 'unchanged')}" or "(empty)"
+
+    return shown(before), shown(after)
+
+
+def _common_length(one: str, other: str) -> int:
+    differences = (at for at, pair in enumerate(zip(one, other, strict=False)) if pair[0] != pair[1])
+    return next(differences, min(len(one), len(other)))
+
+
+def _omitted(count: int, kind: str) -> str:
+    return f"[… {many(count, f'{kind} character')} …]" if count else ""
+
+
+def warnings(findings: Iterable[object]) -> str:
+    """A paragraph for each, to follow the text of a dialog."""
+    return "".join(f"\n\nWarning: {str(each).removeprefix('warning: ').rstrip('.')}." for each in findings)
 
 
 def literal_pattern(data: bytes) -> str:

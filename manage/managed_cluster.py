@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -119,7 +118,7 @@ class ManagedCluster:
                 return self._failover(asked, members)
             case "backup":
                 actions.require_all_shards(members)
-                return self._snapshot()
+                return self._snapshot(asked)
             case "scale":
                 return self._scale(asked)
             case "rebalance" if self._group.status == "available":
@@ -145,8 +144,8 @@ class ManagedCluster:
 
         return replace(action, do=do)
 
-    def _snapshot(self) -> ConfirmedAction:
-        name = f"{self._id}-{time.strftime('%Y-%m-%d-%H%M%S', time.gmtime())}"
+    def _snapshot(self, asked: Mapping[str, str]) -> ConfirmedAction:
+        name = actions.backup_name(asked, self._id)
         operation, wanted = "CreateSnapshot", {**self._named(), "SnapshotName": name}
         if self._group.serverless:
             operation = "CreateServerlessCacheSnapshot"
@@ -155,7 +154,8 @@ class ManagedCluster:
             f"All primaries pause writes for up to half a second, so that snapshot {name} captures one"
             " point in time. It is kept until you delete it, even if the cluster is deleted."
         )
-        return self._action(text, [(operation, wanted)], f"The snapshot {name} is available.")
+        action = self._action(text, [(operation, wanted)], f"The snapshot {name} is available.")
+        return replace(action, pinned={"backup": name})
 
     def _scale(self, asked: Mapping[str, str]) -> ConfirmedAction:
         group, shape = self._group, wanted_shape(asked)
@@ -201,7 +201,7 @@ class ManagedCluster:
     def _parameter(self, name: str, value: str) -> ConfirmedAction:
         """Changes a parameter. A cluster with a default parameter group gets its own."""
         group, state = self._group, self._reconciler.state
-        used = group.parameter_group
+        used, shown = group.parameter_group, actions.describe_value(name, value)
         pairs = [{"ParameterName": name, "ParameterValue": value}]
         steps: list[tuple[str, Values]] = []
         if used not in state.parameter_groups:
@@ -223,7 +223,7 @@ class ManagedCluster:
         others = [
             each.id for each in state.groups.values() if each.parameter_group == used and each is not group
         ]
-        text = f"{name} becomes {value or 'empty'} in the parameter group {used}, permanently."
+        text = f"{name} becomes {shown} in the parameter group {used}, permanently."
         if others:
             text += f" This also affects: {', '.join(others)}."
         return self._action(text, steps, f"{name} is {value or 'empty'} on all nodes.")

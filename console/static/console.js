@@ -2,6 +2,7 @@
 "use strict";
 
 const POLL_MS = 2000;
+const SILENCE_MS = 10000; // without an answer for this long, the last picture no longer counts
 const $ = (id) => document.getElementById(id);
 const rendered = {}; // by element id: the data last rendered there
 const views = {}; // by name: what to do on `enter`, at each `poll` and on `leave`
@@ -91,7 +92,10 @@ function setForm(form, values) {
 
 let entered = ""; // the shown view; empty until the cluster has answered
 function enter() {
-  if (!state?.members) return;
+  if (!state?.members) {
+    entered = ""; // the next answer enters the view
+    return;
+  }
   const { view, wanted } = route(), before = entered;
   entered = view;
   for (const each of document.querySelectorAll("[data-view]")) each.hidden = each.dataset.view !== view;
@@ -147,7 +151,7 @@ function databases(found) {
 
 views.overview = {
   async poll() {
-    const redraw = () => replace($("numbers"), numbers(state.totals));
+    const redraw = () => state.totals && replace($("numbers"), numbers(state.totals));
     redraw();
     draw($("forecast"), state.forecast, forecast);
     draw($("databases"), state.databases, databases);
@@ -389,10 +393,10 @@ async function withNotice(text, answer) {
 
 // Describes an action, and runs it after confirmation.
 async function confirmAndRun(what, question) {
-  const { ask: text, type } = await withNotice("Checking what this would change...", ask("act", what));
+  const { ask: text, type, pinned } = await withNotice("Checking what this would change...", ask("act", what));
   const given = await question(text, type ? [{ name: "typed", label: `Type ${type}`, pattern: type, required: true, autocomplete: "off", autocapitalize: "off" }] : []);
   if (!given) return false;
-  const data = await withNotice("Working on it...", ask("act", { ...what, ...given, sure: true }));
+  const data = await withNotice("Working on it...", ask("act", { ...what, ...pinned, ...given, sure: true }));
   if (data.job) sessionStorage.awaited = JSON.stringify([...stored(sessionStorage.awaited), data.job]);
   notify(data.done, "good");
   if (entered in shapes) load(entered);
@@ -427,20 +431,24 @@ async function poll() {
   clearTimeout(timer);
   if (document.hidden) return; // a hidden tab puts no load on the nodes
   const turn = latestPoll = {};
+  const silence = setTimeout(() => turn === latestPoll && showNoCluster(`The console's server has not answered for ${SILENCE_MS / 1000} seconds.`), SILENCE_MS);
   try {
-    const data = await ask("state");
+    const data = await ask("state").finally(() => clearTimeout(silence));
     if (turn !== latestPoll) return; // a button has started another poll, which may see its effect
     show(data);
     showJobs(data.jobs);
   } catch (error) {
     if (turn !== latestPoll) return;
     if (error.status === 401) return logIn(error.message);
-    const text = error.status ? error.message : "The console's server does not answer. Open the console on another router.";
-    $("main").hidden = false;
-    $("health").hidden = false;
-    draw($("health"), { level: "bad", headline: text, advice: [] }, health);
+    showNoCluster(error.status ? error.message : "The console's server does not answer. If the cluster runs, open the console on another router.");
   }
   timer = setTimeout(poll, POLL_MS);
+}
+
+// Hides all views, because their last picture would pass for the present one.
+function showNoCluster(headline) {
+  show({ token, user: state?.user, level: "bad", headline, advice: [] });
+  $("job-list").hidden = true;
 }
 
 function show(data) {
@@ -475,6 +483,7 @@ const stored = (json) => JSON.parse(json || "[]");
 
 // A failed job stays until it is dismissed. The browser keeps the ids, so a reload loses no result.
 function showJobs(jobs) {
+  $("job-list").hidden = false;
   const dismissed = () => stored(localStorage.dismissed).filter((id) => jobs.some((job) => job.id === id));
   const dismiss = ({ id }) => {
     localStorage.dismissed = JSON.stringify([...dismissed(), id]);
@@ -534,7 +543,7 @@ async function run(event) {
     data = { replies: [{ node: "", text: error.message }] };
   }
   $("replies").prepend(make("div", { class: "card" }, make("code", {}, `${Number(what.db) ? `[${what.db}]` : ""}> ${label}`),
-    data.replies.map((each) => [data.replies.length > 1 ? make("span", { class: "dim" }, ` ${each.node}`) : null, make("pre", {}, each.text)])));
+    data.replies.map((each) => [each.node ? make("span", { class: "dim" }, ` ${each.node}`) : null, make("pre", {}, each.text)])));
   while ($("replies").childElementCount > 20) $("replies").lastElementChild.remove();
 }
 

@@ -120,10 +120,11 @@ class Screen(PlainScreen):
         for heading in ("when", "node", "replaced", "epoch", "took", "outcome"):
             table.add_column(heading, no_wrap=heading != "outcome", overflow="fold")
         for each in reports:
+            old = names.get(each.text("old-primary"), each.text("old-primary")[:8])
             table.add_row(
                 time.strftime("%H:%M:%S", time.localtime(each.unix_ms / 1000)),
                 escape(str(each.node)),
-                escape(names.get(each.text("old-primary"), each.text("old-primary")[:8])),
+                "(itself)" if old == str(each.node) else escape(old),
                 each.text("new-epoch") if each.ms("new-epoch") else "",
                 each.ms("took-ms"),
                 escape(each.text("outcome")),

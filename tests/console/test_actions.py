@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -108,6 +109,23 @@ async def test_the_page_lists_every_parameter_except_secrets(nursery, tmp_path):
     assert values[NAME] == {"5": [str(address)]}
     assert "hunter2" not in json.dumps(rows)
     assert await parameters(alone(await scripted(nursery, [1, "a", NAME, 1, "odd"]))) == []
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("maxmemory", ""), ("maxmemory", "gb"), ("maxmemory-clients", ""), ("client-output-buffer-limit", "")],
+)
+def test_a_field_without_a_number_removes_no_limit(name, value):
+    with pytest.raises(ActionFailed, match=f"{name} needs a"):
+        plan("parameter", {"name": name, "value": value}, {})
+
+
+def test_a_dialog_says_empty_only_for_a_value_that_becomes_empty():
+    assert "becomes 0 (no limit)" in plan("parameter", {"name": "maxmemory", "value": "0"}, {}).text
+    for row in EFFECTIVE_PARAMETERS:
+        with suppress(ActionFailed):
+            plan("parameter", {"name": row.name, "value": ""}, {})
+            assert row.kind.show(row.kind.parse("", row.default)) == "", row.name
 
 
 def test_every_password_is_marked_secret():

@@ -10,6 +10,7 @@ import os
 import shutil
 import signal
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -289,6 +290,63 @@ def test_every_view_fits_and_can_be_read(page: BrowserPage, scheme: str, width: 
     assert {each.split("/")[2] for each in loaded} == {page.browser.current_url.split("/")[2]}
 
 
+OUT_OF_REACH = """
+    const dialog = document.querySelector("#ask");
+    const inside = (box) => box.left >= 0 && box.right <= arguments[0];
+    const parts = [dialog, ...dialog.querySelectorAll("p, input, select, textarea, button")];
+    const pressable = (button) => {
+      const box = button.getBoundingClientRect();
+      const onTop = document.elementFromPoint(box.right - 4, box.bottom - 4);
+      return box.bottom <= arguments[1] && onTop === button;
+    };
+    return [
+      ...parts.filter((each) => !inside(each.getBoundingClientRect())),
+      ...[dialog].filter((each) => each.scrollWidth > each.clientWidth),
+      ...[...dialog.querySelectorAll("button")].filter((each) => !pressable(each)),
+    ].map((each) => each.outerHTML.slice(0, 80));
+"""
+
+
+@pytest.mark.parametrize(("width", "height"), [(390, 844), (320, 480)])
+def test_every_dialog_fits_a_phone(
+    cluster: LocalCluster, page: BrowserPage, tmp_path: Path, width: int, height: int
+) -> None:
+    """The pictures stay in `tmp_path`, to be looked at."""
+    name = "long" * 40
+    with cluster.client() as client:
+        client.set(name, "x" * 2_000)
+    page.resize(width, height)
+
+    def check(text: str) -> None:
+        page.wait("#ask[open] p", text)
+        page.browser.save_screenshot(str(tmp_path / f"{len(list(tmp_path.iterdir())):02}.png"))
+        assert page.browser.execute_script(OUT_OF_REACH, width, height) == [], text
+
+    page.go(f"keys?key={name}")
+    page.wait("[data-key=edit]")
+    page.press("[data-key=edit]")
+    check("any byte")
+    page.keys(webdriver.Keys.CONTROL, webdriver.Keys.END, webdriver.Keys.NULL, "!")
+    page.find("#ask .sure")[0].click()
+    check("x!")
+
+    for address, button, text in (
+        (f"keys?key={name}", "[data-key=expire]", "Set when"),
+        (f"keys?key={name}", "[data-key=delete]", "deleted permanently"),
+        ("keys?pattern=long*", "[data-key='delete matching']", "such as"),
+        ("overview", "[data-key=scale]", "Shards add"),
+        ("overview", "[data-key^=take]", "becomes the primary"),
+        ("namespaces", "#make-namespace", "A namespace counts"),
+        ("backups", "#back-up", "pause writes"),
+        ("parameters", "#parameters button", ""),
+    ):
+        page.press("#ask button")
+        page.go(address)
+        page.wait(button)
+        page.press(button)
+        check(text)
+
+
 def test_a_session_is_found_changed_and_deleted_with_the_keyboard(
     cluster: LocalCluster, page: BrowserPage
 ) -> None:
@@ -393,6 +451,7 @@ def test_a_failover_appears_with_its_timeline(cluster: LocalCluster, page: Brows
     os.kill(cluster.pid(int(primary.rpartition(":")[2])), signal.SIGKILL)
     page.wait("#failover-list .phases", "first lease")
     page.wait("#failover-list", f"took over from {primary}")
+    assert page.text("#failover-list b").startswith("Shard 1: ")
     page.wait("#health h1", "Healthy")
     page.colours("light")
     page.go("failovers")
@@ -514,6 +573,8 @@ def test_a_viewer_gets_no_button_that_it_may_not_press(cluster: LocalCluster, pa
         assert not {"edit", "delete", "set TTL", "delete key"} & set(page.text("button").splitlines())
         page.go("clients")
         page.wait("#clients", "NOPERM")
+        page.go("parameters")
+        page.wait("#parameters", "NOPERM")
         page.go("backups")
         page.wait("#backups", "NOPERM")
         assert page.find("#back-up[hidden]")
@@ -526,8 +587,11 @@ def test_a_new_backup_is_listed(page: BrowserPage) -> None:
     page.go("backups")
     page.press("#back-up")
     page.wait("#ask p", "pause writes")
+    name = page.text("#ask p").partition("so that backup ")[2].split()[0]
+    wait_until(lambda: time.strftime("%H%M%S", time.gmtime()) != name[-6:], "the next second")
     page.press("#ask .sure")
     page.wait("#backups", "complete")
+    assert name in page.text("#backups")
 
 
 def test_a_dead_node_is_named_with_what_to_do(cluster: LocalCluster, page: BrowserPage) -> None:
@@ -568,6 +632,8 @@ def test_a_manager_creates_and_deletes_a_cluster(manager: LocalManager, browser:
     for name, more in (("sessions", {}), ("pages", {"engine": "memcached", "shards": "2"})):
         page.press("[data-key=create]")
         page.wait("#ask p", "Create a cluster")
+        page.resize(390, 600)
+        assert browser.execute_script(OUT_OF_REACH, 390, 600) == []
         page.fill(id=name, **more)
         page.press("#ask .sure")
         page.wait("#ask p", "on this machine, each with a limit of")
@@ -755,6 +821,32 @@ def test_with_tls_no_figure_hides_a_shard_that_is_down(
         for pid in pids:
             os.kill(pid, signal.SIGCONT)
     wait_until(lambda: not page.text("#missing"), "the shard is back")
+
+
+def test_no_map_is_shown_of_a_cluster_that_does_not_answer(tmp_path: Path, browser: webdriver.Chrome) -> None:
+    port = free_ports(2)[0]
+    with running_cluster(
+        tmp_path, shards=1, replicas=0, settings=(f"http-port={port}",), secured=False
+    ) as small:
+        page = BrowserPage(browser, f"http://127.0.0.1:{port + 1}/console")
+        page.wait("#map", "primary")
+        (shown,) = page.find("#map")
+
+        os.kill(pid := small.pid(small.router_port), signal.SIGSTOP)
+        try:
+            page.wait("#health", "has not answered for")
+            assert not shown.is_displayed()
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        wait_until(shown.is_displayed, "the map is back")
+
+    page.wait("#health", "does not answer")
+    browser.execute_async_script(
+        "addEventListener('hashchange', arguments[0].bind(null, 1)); location.hash = 'overview'"
+    )
+    assert (shown.is_displayed(), browser.title) == (False, "(!) Grapevine")
+    browser.get("about:blank")
+    assert [each for each in browser.get_log("browser") if each["source"] != "network"] == []
 
 
 def test_an_operator_sees_what_is_on_disk(tmp_path: Path, browser: webdriver.Chrome) -> None:

@@ -19,7 +19,7 @@ from console.key_search import literal_of
 from console.members import Sample, between, percentile, read_histogram
 from console.sessions import IDLE_S, SESSIONS_MAX, LoginSessions, is_here, is_ours
 from console.survey import PREFIXES_MAX, Survey, prefixes_of
-from console.text import bytes_of, literal_pattern, text_of, typed_glob
+from console.text import bytes_of, differing_parts, literal_pattern, text_of, typed_glob
 
 # -- rates
 
@@ -275,3 +275,17 @@ def test_a_survey_lists_the_most_used_keys() -> None:
 def test_invalid_actions_are_refused_before_they_run(name: str, fields: dict[str, str]) -> None:
     with pytest.raises(ActionFailed):
         plan(name, fields, {})
+
+
+@given(st.integers(0, 2_000), st.integers(0, 2_000), st.integers(0, 2_000))
+def test_the_confirmation_of_an_edit_shows_its_first_and_last_change(head: int, gap: int, tail: int) -> None:
+    old, new = (("é" * head + first + "x" * gap + last + "y" * tail).encode() for first, last in ("AB", "CD"))
+    before, after = differing_parts(old, new)
+    assert [set(each) & set("ABCD") for each in (before, after)] == [set("AB"), set("CD")]
+    assert len(before) < 450
+
+
+def test_the_confirmation_of_an_edit_shows_what_is_appended_or_emptied() -> None:
+    assert differing_parts(b"a", b"") == ("a", "(empty)")
+    kept = "[… 940 unchanged characters …]" + "a" * 60
+    assert differing_parts(b"a" * 1_000, b"a" * 1_001) == (kept, kept + "a")

@@ -186,6 +186,116 @@ def test_backslashes_are_shown_and_typed_as_they_are(client: redis.Redis, page: 
     wait_until(lambda: name in [each["name"] for each in page.ask("clients")["clients"]], "it is listed")
 
 
+@pytest.mark.parametrize(
+    ("name", "others"),
+    [
+        ("cart[1]", ["cart1"]),
+        ("cart[]", []),
+        ("a[", []),
+        (r"\\host\c", [r"\host\c"]),
+        (r"a\*", ["a*"]),
+        (r"a\x41", ["aA"]),
+    ],
+)
+def test_an_exact_name_finds_its_key_first(
+    client: redis.Redis, page: Page, name: str, others: list[str]
+) -> None:
+    client.mset(dict.fromkeys([name, *others], 1))
+    client.hset("hash", mapping=dict.fromkeys([name, *others], 1))
+    client.sadd("set", name, *others)
+    wanted = [text_of(each.encode()) for each in (name, *others)]
+    typed = wanted[0]
+    assert page.ask("keys", {"pattern": typed})["keys"][0]["key"]["text"] == typed
+    assert names(page, pattern=name) == sorted(wanted)
+    for key in ("hash", "set"):
+        rows = [row for each in pages(page, "key", key=key, match=name) for row in each["rows"]]
+        assert sorted(row["item"]["text"] for row in rows) == sorted(wanted)
+
+    deletion = {"name": "deletion", "pattern": name, "typed": "delete", "sure": True}
+    assert "is the name of a key" in page.ask("act", deletion, status=409)["error"]
+    assert client.exists(name, *others) == len(wanted)
+
+
+@pytest.mark.parametrize("number", [0, PREFIX_DATABASE])
+@pytest.mark.usefixtures("client")
+def test_a_dialog_names_the_ttl_that_the_key_gets(
+    running: tuple[LocalCluster, str], page: Page, number: int
+) -> None:
+    selected = database(running[0], number)
+    edit, remove = (
+        {"change": "edit", "item": "f", "old": "1", "value": "2"},
+        {"change": "remove", "item": "f"},
+    )
+    persist = {"change": "expire", "seconds": ""}
+    cases = [  # the key, its TTL from before the namespaces, the change, and its TTL afterwards
+        ("rule:1", None, edit, 300), ("rule:2", None, remove, 300), ("rule:3", 9_000, edit, 600),
+        ("rule:4", 500, persist, 300), ("rule:5", None, persist, None),
+        ("rule:6", None, {"change": "expire", "seconds": "9000"}, 600),
+        ("rule:7", None, {"change": "expire", "seconds": "450"}, 450),
+        ("rule:max:1", None, edit, 200), ("rule:free:1", None, edit, None), ("other", 500, persist, None),
+    ]  # fmt: skip
+    for key, ttl_s, _, _ in cases:
+        selected.hset(key, mapping={"f": 1, "g": 1})
+        if ttl_s:
+            selected.expire(key, ttl_s)
+    rules = {
+        "rule": "rule: DEFAULT-TTL 300 MAX-TTL 600",
+        "max": "rule:max: MAX-TTL 200",
+        "free": "rule:free:",
+    }
+
+    try:
+        for name, rule in rules.items():
+            selected.execute_command("NAMESPACE", "SET", name, "DB", number, "PREFIX", *rule.split())
+        for key, _, change, ttl_s in cases:
+            action = {"name": "key", "key": key, "db": number, **change}
+            promised = re.findall(r"deleted in (\d+) seconds", page.ask("act", action)["ask"])
+            assert ("expires in" in page.do(**action)) == bool(ttl_s), key
+            assert promised == [str(ttl_s)] * bool(ttl_s), key
+            assert selected.ttl(key) == (pytest.approx(ttl_s, abs=30) if ttl_s else -1), key
+
+        limited = as_user(running, "limited", "~* +@all -namespace")
+        asked = limited.ask("act", {"name": "key", "key": "rule:1", "db": number, **persist})["ask"]
+        assert "can give it a TTL" in asked
+    finally:
+        for name in rules:
+            selected.execute_command("NAMESPACE", "DEL", name)
+
+
+def test_no_way_defines_a_prefix_that_is_a_pattern(cluster: LocalCluster, page: Page, tmp_path: Path) -> None:
+    (tmp_path / "redis.conf").write_text("namespace a PREFIX sess:*\n")
+    refusals = [
+        page.ask("act", {"name": "namespace", "namespace": "a", "prefix": "sess:*"}, status=409)["error"],
+        page.ask("run", {"line": "namespace set a prefix sess:*"}, status=409)["error"],
+    ]
+    for words in (
+        ("namespace", "set", "a", "--prefix", "sess:*", "--port", str(cluster.port)),
+        (
+            "up",
+            "--dir",
+            str(tmp_path / "new"),
+            "--port",
+            str(free_ports(7)[0]),
+            "--set",
+            "namespace=a PREFIX sess:*",
+        ),
+        (
+            "up",
+            "--dir",
+            str(tmp_path / "new"),
+            "--port",
+            str(free_ports(7)[0]),
+            "--config",
+            str(tmp_path / "redis.conf"),
+        ),
+        ("restart", "--dir", str(cluster.directory), "--set", "namespace=a PREFIX sess:*"),
+    ):
+        done = grapevine(*words, "--dry-run")
+        assert done.returncode, words
+        refusals.append(" ".join(done.stderr.split()))
+    assert [each for each in refusals if 'write "sess:"' not in each] == []
+
+
 def test_large_values_stay_on_the_node(cluster: LocalCluster, client: redis.Redis, page: Page) -> None:
     large = b"x" * 5_000_000
     client.set("string", large)

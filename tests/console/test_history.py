@@ -13,6 +13,8 @@ from client.topology import Address
 from console.cluster import REFUSED_PAUSE_S, ClusterPages
 from console.history import CLUSTER, INTERVAL_S, KEPT_S, SHOWN_POINTS_MAX, History
 from console.jobs import Jobs
+from console.members import SampleRates
+from console.page_state import build_state
 from console.pages import RunningCluster
 from console.sessions import LoginSession
 from node.engine.requests.steps import at_once
@@ -21,6 +23,7 @@ from tests.support.views import node_views
 
 ADDRESSES = [Address("127.0.0.1", port) for port in range(7000, 7004)]
 VIEWS = node_views(ADDRESSES)
+IDLE = SampleRates(None, 0, 0, {})
 
 
 def poll(at_s: int, lag_bytes: int = 0, log: tuple = (), views: list[NodeView] = VIEWS) -> dict:
@@ -97,6 +100,28 @@ def test_a_won_election_outlives_the_log_of_its_winner() -> None:
     at_once(history.record(poll(30, log=([*won, b"lost", b"9 bytes"],)), 30))
     under_way, kept = history.elections(poll(40, log=([b"time", -1],)).values())
     assert (under_way.unix_ms, kept.unix_ms, kept.text("lost")) == (-1, 15_000, "9 bytes")
+
+
+@pytest.mark.parametrize(
+    ("old", "epoch", "title"),
+    [
+        (VIEWS[0].id, 2, "took over from 127.0.0.1:7000"),
+        (VIEWS[2].id, 2, "became primary again"),
+        (VIEWS[2].id, -1, "asked to be primary again: lost"),
+        ("f" * 40, -1, "asked to take over from the former member ffffffff: lost"),
+    ],
+)
+def test_the_timeline_names_the_shard_and_no_node_as_its_own_rival(old: str, epoch: int, title: str) -> None:
+    entry = [b"time", 15_000, b"shard", b"s0", b"old-primary", old.encode(), b"new-epoch", epoch]
+    history, members = History(), poll(20, log=([*entry, b"outcome", b"lost"],))
+    (story,) = build_state(
+        members, dict.fromkeys(map(str, members), IDLE), history.elections(members.values())
+    )["failovers"]
+    assert story["title"] == f"Shard 1: 127.0.0.1:7002 {title}"
+
+    at_once(history.record(members, 20))
+    marks = [each["text"] for each in history.to_json(CLUSTER, 0)["marks"]]
+    assert marks == ["127.0.0.1:7002 became primary of shard 1"] * (epoch > 0)
 
 
 def test_a_silent_shard_leaves_a_gap_in_the_clusters_figures() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -12,14 +13,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import redis
 import trio
 
 from chaos.launching import AttachedProcess
 from client.ports import free_ports
 from client.slot_moves import move_slots
 from console.jobs import JobReporter
+from node.backups.local_backup import make_kept
 from node.slots.slot_balance import Move
-from tests.cluster.local import HERE, LocalCluster, running_cluster
+from tests.cluster.local import HERE, LocalCluster, grapevine, launched, running_cluster
 from tests.console.visit import Page
 from tests.support.oracle import NodeServer
 from tests.support.waiting import wait_until
@@ -107,7 +110,9 @@ def test_a_planned_failover_is_described_first_and_logged_afterwards(page: Page)
     wait_until(lambda: page.member(address=replica)["role"] == "primary", "it leads")
     wait_until(lambda: page.state()["failovers"][0]["won"], "its story is told")
     story = page.state()["failovers"][0]
-    assert story["title"].startswith(f"{replica} took over from 127.0.0.1:")
+    assert story["title"].startswith(
+        f"Shard {page.member(address=replica)['shard']}: {replica} took over from 127."
+    )
     assert {"reason", "lost"} <= dict(story["steps"]).keys()
     assert "votes" in dict(story["phases"])
     assert "not a replica" in page.ask("act", {"name": "failover", "node": replica}, status=409)["error"]
@@ -143,11 +148,14 @@ def test_a_parameter_changes_everywhere(cluster: LocalCluster, page: Page) -> No
 def test_a_backup_is_made_and_listed(cluster: LocalCluster, page: Page) -> None:
     with cluster.client() as client:
         client.set("key", "value")
-    page.do(name="backup")
+    asked = page.ask("act", {"name": "backup"})
+    wait_until(lambda: page.ask("act", {"name": "backup"})["pinned"] != asked["pinned"], "the next second")
+    page.ask("act", {"name": "backup", **asked["pinned"], "sure": True})
     wait_until(lambda: page.state()["jobs"][0]["state"] != "running", "it is made")
     assert page.state()["jobs"][0]["state"] == "done", page.state()["jobs"]
     (kept,) = page.ask("backups")["backups"]
-    assert kept["name"].startswith("console-")
+    assert f"backup {kept['name']} captures" in asked["ask"]
+    assert "does not name" in page.ask("act", {"name": "backup", "backup": "../x"}, status=409)["error"]
     assert kept["keys"] >= 1
     assert kept["missing"] == []
 
@@ -283,7 +291,7 @@ def test_a_cluster_with_users_requires_a_login(locked: Page) -> None:
     assert "NOPERM" in locked.ask("clients", status=403)["error"]
 
 
-@pytest.mark.parametrize("name", ["audit", "backups", "clients", "users"])
+@pytest.mark.parametrize("name", ["audit", "backups", "clients", "parameters", "users"])
 def test_a_missing_right_is_not_reported_as_a_failed_member(locked: Page, name: str) -> None:
     locked.ask("login", {"user": "viewer", "password": "word"})
 
@@ -337,3 +345,71 @@ def test_static_files_are_whole() -> None:
         assert f"/console/{name}" in (static / "index.html").read_text()
         assert "innerHTML" not in (static / name).read_text()
     assert "MIT" in (static / "uPlot.LICENSE.txt").read_text()
+
+
+def test_at_a_drop_in_the_command_box_answers_as_its_port_does(tmp_path: Path) -> None:
+    port, first, _, http_port, *_ = free_ports(6)
+    options = (
+        f"--drop-in --shards 2 --replicas 0 --router-port {port} --port {first} --set http-port={http_port}"
+    )
+    with launched(tmp_path, *options.split()), redis.Redis(port=port) as client:
+        client.mset({f"key:{number}": 1 for number in range(20)})
+        with redis.Redis(port=port, db=3) as other:
+            other.set("job", 1)
+        page = Page(f"http://127.0.0.1:{http_port + 2}")
+        page.state()
+
+        def run(line: str, db: int = 0) -> list[str]:
+            return [each["text"] for each in page.ask("run", {"line": line, "db": db})["replies"]]
+
+        assert {name: each["keys"] for name, each in client.info("keyspace").items()} == {"db0": 20, "db3": 1}
+        assert re.findall(r"(db\d+):keys=(\d+)", *run("info keyspace")) == [("db0", "20"), ("db3", "1")]
+        assert (run("dbsize"), run("dbsize", 3), run("get job", 3)) == (
+            ["(integer) 20"],
+            ["(integer) 1"],
+            ["1"],
+        )
+        assert run("exists key:1 key:2 key:3") == ["(integer) 3"]
+
+        client.execute_command("ACL SETUSER ada on >word ~* +@all -config|get")
+        wait_until(
+            lambda: page.ask("run", {"line": "acl users", "node": "primaries", "sure": True})["replies"][-1][
+                "text"
+            ].count("ada")
+        )
+        page.ask("login", {"user": "ada", "password": "word"})
+        assert "config|get" in page.ask("parameters", status=403)["error"]
+
+
+@pytest.mark.long
+def test_scaling_in_names_the_backups_of_a_node_that_is_down(tmp_path: Path) -> None:
+    http_port = free_ports(5)[0]
+    settings = (f"http-port={http_port}",)
+    with running_cluster(tmp_path, shards=2, settings=settings, restart=False, secured=False) as cluster:
+        page, fields = (
+            Page(f"http://127.0.0.1:{http_port + 4}"),
+            {"name": "scale", "shards": "2", "replicas": "0"},
+        )
+        page.state()
+        staying, dead = (each.address for each in cluster.whole().primaries())
+        trio.run(make_kept, [staying, dead], "monday")
+        healthy = page.ask("act", fields)
+        assert "Warning" not in healthy["ask"]
+
+        os.kill(cluster.pid(dead.port), signal.SIGKILL)
+        scale = ("scale", "--replicas", "0")
+        local, remote = (*scale, "--dir", str(tmp_path)), (*scale, "-u", f"redis://{staying}")
+        wait_until(lambda: grapevine(*local, "--dry-run").returncode == 0, "every shard serves", within_s=60)
+
+        for words in (local, remote):
+            done = grapevine(*words)
+            said = " ".join(done.stderr.split())
+            assert (done.returncode, "cannot be restored: monday." in said) == (1, True), said
+            assert "add --yes" in said
+        assert "cannot be restored: monday." in page.ask("act", fields)["ask"]
+        late = page.ask("act", {**fields, **healthy["pinned"], "sure": True}, status=409)
+        assert "a node has failed" in late["error"]
+
+        page.do(**fields)
+        wait_until(lambda: page.state()["jobs"][0]["state"] != "running", "it has that shape", within_s=120)
+        assert page.state()["jobs"][0]["state"] == "done", page.state()["jobs"]

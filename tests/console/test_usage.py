@@ -137,6 +137,7 @@ def test_the_console_makes_a_namespace_and_replaces_none(tmp_path):
         assert (name, made[b"prefixes"], made[b"maxmemory"]) == (b"odd", [b"a \xff:"], b"1mb")
 
         edit = {"name": "namespace", "namespace": "odd", "change": "edit", "evict": "no", "max-ttl": "60"}
+        assert "Its quota of 1mb ends." in page.ask("act", edit)["ask"]
         page.do(**edit)
         changes = {b"maxmemory": b"0", b"evict": b"no", b"max-ttl": 60}
         assert node.execute_command("NAMESPACE LIST") == {name: made | changes}

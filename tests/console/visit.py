@@ -43,8 +43,9 @@ class Page:
 
     def do(self, **what: object) -> str:
         """Asks first, as the page does; what was done."""
-        assert self.ask("act", what)["ask"]
-        return self.ask("act", {**what, "sure": True})["done"]
+        asked = self.ask("act", what)
+        assert asked["ask"]
+        return self.ask("act", {**what, **asked["pinned"], "sure": True})["done"]
 
     def member(self, **wanted: object) -> dict:
         return next(each for each in self.state()["members"] if wanted.items() <= each.items())
