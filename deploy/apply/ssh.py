@@ -28,6 +28,7 @@ SSH_AT_ONCE: Final = 8  # an sshd that is a jump host drops connections above 10
 _IS_OFF: Final = re.compile("timed out|No route to host|Host is down|Network is unreachable")
 # With ProxyJump, ssh ends with one of these, and has given the reason before.
 _AFTER_JUMP: Final = re.compile("stdio forwarding failed|kex_exchange_identification|closed by UNKNOWN")
+_OF_JUMP_HOST: Final = re.compile(r"channel \d+: open failed")  # its report on the host behind it
 _REMOTE: Final = (
     'place=$(mktemp -d) && trap \'rm -rf "$place"\' EXIT && cd "$place" && tar -xm --no-same-owner &&'
     ' flock /run/grapevine-apply.lock "$@"'
@@ -45,7 +46,7 @@ class Unreachable(Failed):
             reason = earlier.pop()
 
         # If the jump host is off itself, nothing is known of the host behind it.
-        is_about_host = reason == last or "open failed" in reason
+        is_about_host = reason == last or _OF_JUMP_HOST.match(reason) is not None
         self.is_off = is_about_host and _IS_OFF.search(reason) is not None
         reason = reason.removeprefix("ssh: ").rstrip(".")
         remedy = "Start it" if self.is_off else f"Make `ssh {login}` work without a question"
