@@ -75,6 +75,7 @@ class Unit:
         is_removed: it tells that the cluster has forgotten it.
         changes: by that restart, or else by a reload. A node that leaves has only those that relieve it.
         keys: the ids of its gossip keys, if it tells them. The first one encrypts.
+        is_down: `grapevine down` has stopped it.
     """
 
     name: str
@@ -86,6 +87,7 @@ class Unit:
     is_removed: bool = False
     changes: tuple[Change, ...] = ()
     keys: tuple[str, ...] = ()
+    is_down: bool = False
 
 
 @dataclass(frozen=True, slots=True)

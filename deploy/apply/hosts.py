@@ -128,7 +128,7 @@ class Hosts:
     def _generations(self) -> tuple[Generation | None, list[Generation]]:
         """The directory's, and those of the hosts."""
         own = last_applied(self.file.directory)
-        return own and own.generation, [each.generation for each in self.states.values()]
+        return own.generation if own else None, [each.generation for each in self.states.values()]
 
     def standing(self) -> Standing:
         return standing(*self._generations(), has_directory=bool(host_folders(self.file.directory)))

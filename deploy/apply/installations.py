@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -13,6 +13,10 @@ from deploy.apply.ssh import SSH_AT_ONCE, Ssh
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
+
+# The states of a unit without a process.
+DOWN: Final = "down"
+NOT_RUNNING: Final = frozenset({DOWN, "stopped"})
 
 
 async def on_hosts(

@@ -1,9 +1,11 @@
 #!/bin/sh
 # The processes that this host has from the cluster of this directory.
-#   installed.sh                  prints `unit NAME STATE` for each. STATE is `stopped`, or the digest that it has started with.
+#   installed.sh                  prints `unit NAME STATE` for each. STATE is the digest that it has started with,
+#                                 `stopped`, or `down` if it has run and would not start at the next boot.
 #                                 Then `line LINE` for those of a router's file
 #   installed.sh clear UNIT...    stops these for good, and deletes their data. The cluster's secrets go with the last one
 #   installed.sh stop UNIT...     stops these, also for the next boot. It fails if one has not ended in order
+#   installed.sh start UNIT...    undoes that
 #   installed.sh prune            deletes the installations that nothing uses
 #   installed.sh remove           deletes all processes without a last save, and then their unit files and installations
 #   installed.sh is-ours          fails unless the host has one of the cluster's gossip keys
@@ -60,6 +62,10 @@ case ${1:-} in
         "$1"
         exit
         ;;
+    start)
+        shift
+        exec systemctl enable --quiet --now "$@"
+        ;;
     stop)
         shift
         running=$(for unit; do [ "$(systemctl show --value --property MainPID "$unit")" = 0 ] || echo "$unit"; done)
@@ -78,6 +84,8 @@ for name in $(names); do
         pid=$(systemctl show --value --property MainPID "$unit")
         if started=$(tr '\0' '\n' 2>/dev/null <"/proc/$pid/environ"); then
             echo "unit $unit $(echo "$started" | sed -n 's/^GRAPEVINE_FILES=//p')"
+        elif [ -d "/var/lib/grapevine/$name" ] && [ ! -e "/etc/systemd/system/multi-user.target.wants/$unit" ]; then
+            echo "unit $unit down"
         else
             echo "unit $unit stopped"
         fi

@@ -21,6 +21,7 @@ from deploy.apply.comparison import Comparison, keys_of, lines_of
 from deploy.apply.facts import Change, Cluster, Fleet, Host, Process, Source, Unit
 from deploy.apply.harms import harms_by_files, harms_to_members
 from deploy.apply.host_files import HostFolder, is_node, port_of
+from deploy.apply.installations import DOWN, NOT_RUNNING
 from deploy.apply.rotation import gossip_keys
 from deploy.apply.ssh import SSH_AT_ONCE, Ssh, Unreachable, lines_after
 from deploy.apply.user_drift import FileUsers
@@ -145,10 +146,11 @@ async def look_at_hosts(
 
 
 def _unit(folder: HostFolder, name: str, state: str = "") -> Unit:
-    runs = state != "stopped"
+    runs = state not in NOT_RUNNING
     address = Address(folder.address, port_of(name))
     is_stale = runs and state != folder.digests.get(name)
-    return Unit(name, "node" if is_node(name) else "router", address, runs, is_stale=is_stale)
+    kind = "node" if is_node(name) else "router"
+    return Unit(name, kind, address, runs, is_stale=is_stale, is_down=state == DOWN)
 
 
 def _with_answers(host: Host, seen: Views) -> Host:

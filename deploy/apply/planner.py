@@ -24,6 +24,7 @@ from deploy.apply.steps import (
     Restart,
     Scale,
     SetUsers,
+    Start,
     Step,
     StopSource,
     Switch,
@@ -95,7 +96,8 @@ class _Planner:
 
         yield from self._fleet.obstacles
         yield from self._cluster_refusals(self._cluster) if self._cluster else self._doubts_about_cluster()
-        yield from self._source_refusals()
+        if not self._down():  # only the running cluster tells whether the writes have moved
+            yield from self._source_refusals()
         yield from self._overrides()
         yield from self._secret_refusals()
 
@@ -244,6 +246,10 @@ class _Planner:
     # --- the steps -----------------------------------------------------------------------------------
 
     def steps(self) -> Iterator[Step]:
+        if down := self._down():
+            yield Start(down)  # only running members can tell what a change would do to their data
+            return
+
         deferred = self._goal.source_host if self._is_source_host_deferred() else ""
         hosts = [name for name in self._wanted if name != deferred and not self._is_skipped(name)]
 
@@ -447,6 +453,10 @@ class _Planner:
             return False
         has_changes = any(each.changes or each.is_stale for each in self._staying(*self._wanted))
         return has_changes and all(each.answers for each in self._members.values() if each.votes)
+
+    def _down(self) -> tuple[tuple[str, str], ...]:
+        units = ((name, each) for name in self._wanted for each in self._fleet.hosts[name].units)
+        return tuple((name, each.name) for name, each in units if each.is_down)
 
     def _member_hosts(self) -> set[str]:
         return {at.host for at in self._members}

@@ -21,6 +21,7 @@ from deploy.apply.access import member_of
 from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.facts import CERTIFICATES, GOSSIP_KEYS, Cluster
 from deploy.apply.host_files import files_to_install, host_folders
+from deploy.apply.installations import on_hosts
 from deploy.apply.look import look_at_hosts
 from deploy.apply.source_host import order_files
 from deploy.apply.ssh import Ssh, Unreachable, lines_after
@@ -38,6 +39,7 @@ from deploy.apply.steps import (
     Restart,
     Scale,
     SetUsers,
+    Start,
     Step,
     StopSource,
     Switch,
@@ -75,6 +77,8 @@ class Runner:
     async def take(self, step: Step) -> int:
         """Returns 0, or the exit status if the user has declined or interrupted it. Raises Failed."""
         match step:
+            case Start():
+                await self._start(step)
             case Provision(host):
                 await self._provision(host)
             case Restart(addresses):
@@ -120,6 +124,21 @@ class Runner:
             raise Failed(f"{host}: {error}. A step that had begun goes on there: run this again") from None
         except Failed as error:
             raise Failed(f"{host}: {error}") from None
+
+    async def _start(self, step: Start) -> None:
+        words: dict[str, list[str]] = {}
+        for host, unit in step.units:
+            words.setdefault(host, ["start"]).append(unit)
+        _, failures = await on_hosts(self.file, words)
+        if failures:
+            raise Failed("\n".join(failures))
+
+        self.reporter.progress("waiting until the cluster is healthy")
+        started = [each.own_address for each in self.file.members if (each.host, each.unit) in step.units]
+        try:
+            await wait_healthy(started)
+        except Unhealthy as error:  # the file may have the remedy
+            self.reporter.warn(f"the cluster is not healthy yet: {error.troubles}")
 
     async def _provision(self, host: str) -> None:
         self.reporter.progress(f"provisioning {host}")

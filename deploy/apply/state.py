@@ -141,7 +141,8 @@ def file_differences(here: bytes, there: bytes) -> list[str]:
 
 
 def _flat(keys: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in keys.items() if name != "parameters"} | keys.get("parameters", {})
+    others = {name: value for name, value in keys.items() if name != "parameters"}
+    return {**others, **keys.get("parameters", {})}
 
 
 def directory_differences(here: Mapping[str, bytes], there: Mapping[str, bytes]) -> list[str]:

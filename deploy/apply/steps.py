@@ -13,6 +13,17 @@ from gossip.shape import Shape
 
 
 @dataclass(frozen=True, slots=True)
+class Start:
+    """All at once, and with the files that they have stopped with. `units`: each with its host."""
+
+    units: tuple[tuple[str, str], ...]
+
+    def __str__(self) -> str:
+        hosts = dict.fromkeys(host for host, _ in self.units)
+        return f"start what is stopped on {', '.join(hosts)}, and then compare again"
+
+
+@dataclass(frozen=True, slots=True)
 class Provision:
     host: str
     differences: tuple[str, ...]
@@ -157,7 +168,7 @@ class StopSource:
 
 type Step = (
     Provision | SetUsers | Relieve | Reload | Restart | ResetSettings | RemoveHost | RemoveNodes
-    | ForgetRouters | Clear | DropFolder | Scale | Follow | Switch | StopSource
+    | ForgetRouters | Clear | DropFolder | Scale | Follow | Switch | StopSource | Start
 )  # fmt: skip
 
 

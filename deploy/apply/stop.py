@@ -28,7 +28,7 @@ from deploy.apply.access import access_in
 from deploy.apply.cluster_file import read_outline
 from deploy.apply.host_files import host_folders, is_node, port_of
 from deploy.apply.hosts import Hosts, reached
-from deploy.apply.installations import on_hosts
+from deploy.apply.installations import NOT_RUNNING, on_hosts
 from deploy.apply.ssh import Unreachable, lines_after
 from deploy.local.stopping import AT_SIGTERM, fails_last_snapshot, finds_data_again
 from deploy.operations.rolling import POLL_S
@@ -76,7 +76,7 @@ async def installed_on(hosts: Hosts) -> list[Installed]:
         raise Failed("\n".join([*failures, "nothing was changed"]))
 
     return [
-        Installed(host, unit, Address(folder.address, port_of(unit)), runs=state[:1] != ["stopped"])
+        Installed(host, unit, Address(folder.address, port_of(unit)), runs=NOT_RUNNING.isdisjoint(state))
         for host, folder in folders.items()
         for unit, *state in map(str.split, lines_after("unit", outputs[host]))
     ]

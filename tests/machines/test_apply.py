@@ -228,6 +228,8 @@ def test_a_cluster_of_the_last_release_is_upgraded(site, tmp_path):
 
     assert upgraded.count(f"version {OLD.number} -> {NEW.number}") == len(members(station)) == 6
     assert on_old_host(station, "redis-cli config get maxmemory").split() == ["maxmemory", str(200 << 20)]
+    assert OLD.number not in station.run("ssh 10.0.0.1 ls /opt")
+    station.run("rm -r cluster dist")  # the hosts have the rest now
     assert is_settled(station)
 
 

@@ -212,7 +212,12 @@ def check_stop(station, hosts, figures):
     assert [number for number in (1, 2, 3, 4) if hosts[number].runs("bin/grapevine")] == []
 
     with timed(figures, "start", start):
-        station.run(f"cd colleague; {start}")
+        started = station.run(f"cd colleague; {start}")
+    assert ("step 1 of 1: start" in started, "provision" in started, "warning" in started) == (
+        True,
+        False,
+        False,
+    )
     last = int(written.read_text().split()[-1])
     assert station.run(f"{CLI} get key:{last}") == f"{last}\n"
     assert int(station.run(f"{CLI} dbsize")) > last

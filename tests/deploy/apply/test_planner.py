@@ -11,7 +11,7 @@ import pytest
 from client.topology import Address
 from deploy.apply.facts import Host, Source
 from deploy.apply.planner import Plan, make_plan
-from deploy.apply.steps import Scale, StopSource, Switch
+from deploy.apply.steps import Scale, Start, StopSource, Switch
 from deploy.machines.layout import Layout
 from gossip.shape import Shape
 from tests.deploy.apply.fleet import BROKEN, HARMFUL, Stuck, Wish, World, files_of
@@ -409,3 +409,18 @@ def test_an_only_copy_gets_a_replica_before_it_restarts():
     assert "would lose its data" in plan(0).refusals[0]
     steps = names(plan(1))
     assert steps.index("Scale") < steps.index("Restart")
+
+
+def test_a_stopped_cluster_starts_whole_before_an_edit_or_its_source_counts():
+    wish = wish_for(HOSTS[:3])
+    fleet = made(wish).look(wish)
+    hosts = {
+        name: replace(
+            host, units=[replace(each, runs=False, answers=False, is_down=True) for each in host.units]
+        )
+        for name, host in fleet.hosts.items()
+    }
+    stopped = replace(fleet, hosts=hosts, cluster=None, source=Source.SILENT)
+
+    (step,) = make_plan(replace(wish.goal(switches=False, resets=False), shape=Shape(1, 0)), stopped).steps
+    assert step == Start(tuple((each.host, each.unit) for each in wish.members))
