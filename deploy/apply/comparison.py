@@ -79,9 +79,14 @@ class Comparison:
                 return unit
             raise
 
-        # What lies under a setting counts too, because a reset brings it back.
-        if self.settings:
-            present |= await configured_at(view.address, sorted(self.settings.keys() & BY_ANY_NAME.keys()))
+        # What lies under a setting counts, because a reset brings it back. So does a CONFIG SET above it.
+        covered = [
+            name
+            for name, value in self.settings.items()
+            if name in BY_ANY_NAME and (name not in self.file.named or present.get(name) == value)
+        ]
+        if covered:
+            present |= await configured_at(view.address, covered)
         wanted = Config.load(path)
         if not self._has_only(wanted.text("requirepass")):  # it would replace the passwords of `default`
             present.pop("requirepass", None)

@@ -16,6 +16,10 @@ from gossip.shape import Shape
 GOSSIP_KEYS: Final = "gossip keys"
 CERTIFICATES: Final = "certificates"
 
+# The secrets that --rotate takes.
+PASSWORD: Final = "password"
+GOSSIP_KEY: Final = "gossip-key"
+
 
 @dataclass(frozen=True, slots=True)
 class Goal:
@@ -24,7 +28,7 @@ class Goal:
     Attributes:
         source_host: the application's host of the source, or ''.
         resets: the cluster's settings and users give way to the file.
-        rotates: a secret changes, which no host may miss.
+        rotates: the secret that changes, or ''.
     """
 
     members: Sequence[Member]
@@ -32,7 +36,7 @@ class Goal:
     source_host: str = ""
     switches: bool = False
     resets: bool = False
-    rotates: bool = False
+    rotates: str = ""
 
 
 @dataclass(frozen=True, slots=True, order=True)

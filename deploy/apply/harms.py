@@ -20,18 +20,18 @@ from node.config.config import Config
 
 
 async def harms_to_members(
-    file: ClusterFile, seen: Views, settings: Mapping[str, str], *, grows_first: bool
+    file: ClusterFile, router: Config, seen: Views, settings: Mapping[str, str], *, grows_first: bool
 ) -> list[Finding]:
     """Compares with the members' own values and sizes. Raises Failed.
 
     Args:
+        router: its new file, with the lines that every member gets besides the user's.
         settings: the cluster's. Those that the file names cannot stay.
         grows_first: the cluster has its new shape before its nodes get lower limits.
     """
-    shown = file.shared.shown()
-    values = {
-        name: shown[name] if name in file.named else settings.get(name, shown[name]) for name in RELEVANT
-    }
+    named = {name: text for name, text in file.shared.shown().items() if name in file.named}
+    then = {**router.shown(), **settings, **named}
+    values = {name: then[name] for name in RELEVANT}
     views = [each for each in seen.values() if isinstance(each, NodeView) and not each.removed]
     shards = sum(bool(each.owned) for each in views)
 

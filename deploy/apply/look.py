@@ -69,7 +69,7 @@ async def look(
         earlier = [each.lines for each in hosts.values() if each.lines] + (
             [lines_of(before)] if before else []
         )
-        fleet = await _with_members(fleet, file, directory, asked, FileUsers.parse(lines_of(after)), earlier)
+        fleet = await _with_members(fleet, file, directory, asked, after, earlier)
     else:
         fleet = replace(fleet, obstacles=[*fleet.obstacles, *[*_locked_out(hosts, seen)][:1]])
 
@@ -77,7 +77,8 @@ async def look(
     if installed and (asked or is_stopped):  # a stopped cluster has its keys
         settings = await settings_at(asked.address) if asked else {}
         obstacles = [*fleet.obstacles, *_hidden_keys(file, installed, settings)]
-        harms = [*fleet.harms, *harms_by_files(installed, after, is_stopped=is_stopped)]
+        is_down = any(each.is_down for host in hosts.values() for each in host.units)  # it starts as it was
+        harms = [*fleet.harms, *harms_by_files(installed, after, is_stopped=is_stopped and not is_down)]
         fleet = replace(fleet, obstacles=obstacles, harms=harms)
     return fleet if source is None else await _with_source(fleet, source), notes
 
@@ -87,13 +88,13 @@ async def _with_members(
     file: ClusterFile,
     directory: Path,
     asked: NodeView,
-    users: FileUsers,
+    router: Config,
     earlier: Sequence[Sequence[str]],
 ) -> Fleet:
     """Adds the cluster, and how its members differ from the file. `earlier`: see `Comparison.users`."""
     _, seen = await discover(asked.address)
     settings = await settings_at(asked.address)
-    comparison = Comparison(file, directory, seen, settings, fleet.keys, users)
+    comparison = Comparison(file, directory, seen, settings, fleet.keys, FileUsers.parse(lines_of(router)))
     fleet = replace(
         fleet,
         hosts=await comparison.with_changes(fleet.hosts),
@@ -102,7 +103,8 @@ async def _with_members(
         users=await comparison.users(earlier),
     )
 
-    harms = await harms_to_members(file, seen, settings, grows_first=fleet.grows_first(file.shape))
+    grows_first = fleet.grows_first(file.shape)
+    harms = await harms_to_members(file, router, seen, settings, grows_first=grows_first)
     lockouts = [f"{each}. Then no run could take that back" for each in harms if each.blocks]
     return replace(fleet, obstacles=[*fleet.obstacles, *comparison.obstacles, *lockouts], harms=harms)
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from deploy.apply.facts import Cluster, Fleet, Goal, Source, Unit
+from deploy.apply.facts import GOSSIP_KEY, Cluster, Fleet, Goal, Source, Unit
 from deploy.apply.steps import (
     Clear,
     DropFolder,
@@ -133,11 +133,11 @@ class _Planner:
                 )
                 break
 
-        if self._goal.rotates:
-            if self._cluster is None:
-                yield "--rotate needs the running cluster: first apply the file without it"
+        if self._goal.rotates and self._cluster is None:
+            yield "--rotate needs the running cluster: first apply the file without it"
+        if self._goal.rotates == GOSSIP_KEY:  # a new password reaches a member whenever it returns
             for name in filter(self._is_skipped, self._wanted):
-                yield f"{name} is off, and would miss the new secret: start it, or take it out of the file"
+                yield f"{name} is off, and would miss the new key: start it, or take it out of the file"
 
     def _changed_ports(self) -> Iterator[str]:
         for kind, key in (("router", "router-port"), ("node", "port")):

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from client.resp import as_bytes
+from deploy.apply.facts import GOSSIP_KEY, PASSWORD
 from deploy.apply.user_drift import OLD_PASSWORD_MARK
 from deploy.local.access.certificates import KEY_BYTES
 from deploy.local.access.password import new_password, password_file, read_password, write_password
@@ -25,8 +26,6 @@ from node.acl.rules import password_digest
 from node.config.config import Config
 from node.config.config_file import read_typed, replace_file, split_rules
 
-PASSWORD: Final = "password"
-GOSSIP_KEY: Final = "gossip-key"
 _ACCEPTS: Final = "# Rotation, stage 1 of 3: the members accept the new key.\n"
 _USES: Final = "# Rotation, stage 2 of 3: the members use the new key.\n"
 

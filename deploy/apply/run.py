@@ -20,13 +20,13 @@ from client.topology import Address
 from deploy.apply.access import Access, access_in
 from deploy.apply.cluster_file import WHEELS, ClusterFile
 from deploy.apply.conversion import drop_options
-from deploy.apply.facts import Fleet, Goal
+from deploy.apply.facts import GOSSIP_KEY, Fleet, Goal
 from deploy.apply.host_files import host_folders, write_hosts, write_targets
 from deploy.apply.hosts import Hosts
 from deploy.apply.installations import prune
 from deploy.apply.look import look
 from deploy.apply.planner import Plan, make_plan
-from deploy.apply.rotation import GOSSIP_KEY, Rotation, unfinished_rotations
+from deploy.apply.rotation import Rotation, unfinished_rotations
 from deploy.apply.runner import Runner
 from deploy.apply.steps import Clear, Provision, Reload, Step
 from deploy.following.side import Side
@@ -71,7 +71,7 @@ class Apply:
             file.source_host,
             options.switch,
             options.reset,
-            bool(options.rotation.secret),
+            options.rotation.secret,
         )
 
     def run(self) -> int:
@@ -141,6 +141,8 @@ class Apply:
         plan = make_plan(self._goal, fleet)
         if rest := [*plan.refusals, *(f"still to do: {each}" for each in plan.steps if each in taken)]:
             raise Failed("\n".join([*rest, "the hosts do not match the file yet: see grapevine status"]))
+        for each in fleet.harms if plan.steps else ():
+            self._reporter.warn(str(each))
         self._show(plan)
         return fleet, plan
 

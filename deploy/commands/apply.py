@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING
 
 from deploy.apply.cluster_file import directory_of
 from deploy.apply.conversion import convert, is_of_setup
+from deploy.apply.facts import GOSSIP_KEY, PASSWORD
 from deploy.apply.fetch import current_copy, fetch
 from deploy.apply.planner import Plan
-from deploy.apply.rotation import GOSSIP_KEY, PASSWORD, Rotation
+from deploy.apply.rotation import Rotation
 from deploy.apply.run import Apply, ApplyOptions
 from deploy.commands.common_options import CLUSTER_FILE, BadOptions
 from deploy.commands.follow import PASSWORD_VARIABLE

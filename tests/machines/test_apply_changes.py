@@ -35,7 +35,7 @@ class Operator:
         began_s = time.monotonic()
         text = self.station.run(f"{APPLY} {options}")
         self.times.append(f"{task}: {APPLY} {options}: {time.monotonic() - began_s:.1f} s")
-        assert "restart" not in text
+        assert ("restart" in text, "warning" in text) == (False, False)
         return text
 
     def refusal(self, options=""):
@@ -65,6 +65,11 @@ def change_live(operator):
     assert "add --reset" in operator.refusal()
     station.run(f"{APPLY} --reset")
     assert operator.cli("config get maxmemory").split() == ["maxmemory", str(200 << 20)]
+
+    # A setting of another parameter is no drift, but a value of one member is.
+    station.run("grapevine config set timeout=500")
+    assert operator.cli("grapevine config local slowlog-max-len 7") == "OK"
+    assert "1. reload 1 member: slowlog-max-len '7' -> '128'\nstep 1 of 1" in station.run(APPLY)
 
 
 def ask_before_harm(operator):

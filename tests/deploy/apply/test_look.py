@@ -58,14 +58,14 @@ def test_a_copy_counts_by_the_files_that_its_next_start_loads(seen, tmp_path, pa
 )
 def test_a_limit_below_the_members_data_is_a_harm(seen, tmp_path, maxmemory, settings, evicts):
     file = described(tmp_path, f'maxmemory = "{maxmemory}"\nmaxmemory-policy = "allkeys-lru"')
-    harms = trio.run(partial(harms_to_members, file, seen, settings, grows_first=False))
+    harms = trio.run(partial(harms_to_members, file, file.shared, seen, settings, grows_first=False))
     assert any(each.destroys for each in harms) == evicts
 
 
 @pytest.mark.parametrize("grows_first", [False, True])
 def test_a_lower_limit_counts_with_the_shards_that_come_before_it(seen, tmp_path, grows_first):
     file = described(tmp_path, 'maxmemory = "3mb"\nmaxmemory-policy = "allkeys-lru"', shards=4)
-    harms = trio.run(partial(harms_to_members, file, seen, {}, grows_first=grows_first))
+    harms = trio.run(partial(harms_to_members, file, file.shared, seen, {}, grows_first=grows_first))
     assert any(each.destroys for each in harms) != grows_first
 
 

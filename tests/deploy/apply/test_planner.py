@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from client.topology import Address
-from deploy.apply.facts import Host, Source
+from deploy.apply.facts import GOSSIP_KEY, PASSWORD, Host, Source
 from deploy.apply.planner import Plan, make_plan
 from deploy.apply.steps import Scale, Start, StopSource, Switch
 from deploy.machines.layout import Layout
@@ -280,12 +280,13 @@ def test_gossip_keys_that_skip_a_stage_are_refused(keys):
     assert "could not talk to" in plan_for(world, wish_for(HOSTS[:3], keys=keys)).refusals[0]
 
 
-def test_no_secret_rotates_while_a_host_is_off():
+@pytest.mark.parametrize(("secret", "is_refused"), [(GOSSIP_KEY, True), (PASSWORD, False)])
+def test_the_gossip_key_does_not_rotate_while_a_host_is_off(secret, is_refused):
     wish = wish_for(HOSTS[:3], apps=HOSTS[3:4])
     world = made(wish)
     world.off = {HOSTS[3]}
-    plan = make_plan(replace(wish.goal(switches=False), rotates=True), world.look(wish))
-    assert "would miss the new secret" in plan.refusals[0]
+    plan = make_plan(replace(wish.goal(switches=False), rotates=secret), world.look(wish))
+    assert ["would miss the new key" in each for each in plan.refusals] == [True] * is_refused
 
 
 def test_only_what_differs_restarts():

@@ -4,8 +4,9 @@ import pytest
 
 from deploy.apply.access import access_in
 from deploy.apply.cluster_file import read_cluster_file
+from deploy.apply.facts import GOSSIP_KEY, PASSWORD
 from deploy.apply.host_files import host_folders, write_hosts
-from deploy.apply.rotation import GOSSIP_KEY, PASSWORD, Rotation, gossip_keys, unfinished_rotations
+from deploy.apply.rotation import Rotation, gossip_keys, unfinished_rotations
 from deploy.local.access.password import read_password, write_password
 from deploy.spec.plan import PlanError
 
