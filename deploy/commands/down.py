@@ -38,4 +38,9 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     if options.is_file_implied:
         raise BadOptions(f"no local cluster is here. For the one on machines, add -f {options.cluster_file}")
     end = remove if options.delete else stop
-    return end(options.cluster_file, screen, force=options.force, dry_run=options.dry_run)
+    try:
+        status = end(options.cluster_file, screen, force=options.force, dry_run=options.dry_run)
+    except* KeyboardInterrupt:
+        screen.note("interrupted: run the same command to go on")
+        status = 130
+    return status
