@@ -25,7 +25,9 @@ from manage.reserved_commands import without_reserved
 from manage.settings import ManagerSettings
 from manage.state import AppliedConfig, Group, ManagerState, User
 from node.config.config_text import parameter_line, user_line
+from node.config.retired import WRITTEN_HEADING
 
+HEADING: Final = f"{WRITTEN_HEADING}manage, which overwrites it on every change."
 TOKEN_PARAMETER: Final = "iam-key-file"
 BARRIER: Final = "cluster-migration-barrier"
 TIER_FOLDER: Final = "tier"  # in a node's directory
@@ -324,7 +326,7 @@ def configuration(config: AppliedConfig, secret: str, token_file: str, more: Map
         more: parameters that are not the group's own.
     """
     lines = [
-        "# Written by grapevine manage, which overwrites it on every change.",
+        HEADING,
         *(parameter_line(*each) for each in sorted((*config.parameters.items(), *more.items()))),
         *access_lines(config, secret, token_file),
     ]

@@ -11,7 +11,7 @@ from typing import Final
 from client.ports import BUS_OFFSET
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE
 from deploy.spec.plan import MEMCACHED
-from manage.groups import TIER_FOLDER
+from manage.groups import HEADING, TIER_FOLDER
 from manage.kubernetes.kustomization import Object, build, named, set_image
 from manage.kubernetes.plan import NAME, PodPlan
 from manage.settings import USER_ID_FIELDS, Kubernetes
@@ -73,7 +73,8 @@ def objects_of(
     # These pods cannot read their StatefulSet, and would delay its deletion.
     settings[GRACE_VARIABLE] = "0"
     settings["MEMCACHED_NODES"] = " ".join(str(plan.client_address_of(port)) for port in plan.node_ports)
-    settings[CONFIGURATION] += _configuration(config)
+    # Below this heading, pods take values that an earlier release has stored.
+    settings[CONFIGURATION] = f"{HEADING}\n{settings[CONFIGURATION]}{_configuration(config)}"
     data = {name: base64.b64encode(content).decode() for name, content in secrets.items()}
     found.insert(0, {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": SECRET}, "data": data})
     nodes = by_name["StatefulSet", NAME]

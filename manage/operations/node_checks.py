@@ -28,7 +28,7 @@ def problem_of(state: ManagerState, group: Group) -> str:
 def _start_error(text: str) -> str:
     """Builds a node, which opens no port and no file until it runs."""
     try:
-        Node(Config.load(None, piped=text))
+        Node(Config.load(None, piped=text, is_stored=True))  # a request's own values are checked before
     except (ConfigError, StartError) as error:
         return f"its nodes would not start: {error}"
     return ""

@@ -45,7 +45,14 @@ from node.config.redis_conf import (
     instead_of_module,
 )
 from node.config.redis_defaults import DEFAULTS, MEMCACHED_DEFAULTS
-from node.config.retired import RETIRED, STORED_HEADINGS, decides_keys, is_default, replacement_of
+from node.config.retired import (
+    RETIRED,
+    STORED_HEADINGS,
+    WRITTEN_HEADING,
+    decides_keys,
+    is_default,
+    replacement_of,
+)
 from node.config.siblings import Siblings
 from node.config.size_advice import size_advice
 
@@ -141,6 +148,7 @@ class Config:
         self._modules: list[str] = []  # the paths in `loadmodule` lines
         self.retired: dict[str, str] = {}  # the values of parameters that are gone: see retired.py
         self._stored_places: set[str] = set()  # the files that a release has written
+        self._written_places: set[str] = set()  # those of them that no person edits
         self._retired_at: dict[str, str] = {}
         self._only_if_stored: dict[str, str] = {}  # why a person may not give a value, by its place
 
@@ -240,16 +248,18 @@ class Config:
 
         A launcher passes on what its cluster has stored.
         """
-        reasons = self._only_if_stored | {
+        reasons = {
+            where: reason
+            for where, reason in self._only_if_stored.items()
+            if where.rpartition(":")[0] not in self._written_places
+        }
+        reasons |= {
             where: replacement_of(name, self.retired[name])
             for name, where in self._retired_at.items()
             if not is_default(name, self.retired[name])
+            and where.rpartition(":")[0] not in self._stored_places
         }
-        return {
-            where: f"{where}: {reason}"
-            for where, reason in reasons.items()
-            if where.rpartition(":")[0] not in self._stored_places and Siblings.of(self) is None
-        }
+        return {where: f"{where}: {reason}" for where, reason in reasons.items() if Siblings.of(self) is None}
 
     # --- reading -------------------------------------------------------------------------------------
 
@@ -718,6 +728,8 @@ class Config:
             return
         if lines and lines[0].startswith(STORED_HEADINGS):
             self._stored_places.add(str(file))
+            if lines[0].startswith(WRITTEN_HEADING):
+                self._written_places.add(str(file))
         self._load_lines(lines, str(file), problems, depth)
 
     def _load_lines(self, lines: Sequence[str], source: str, problems: dict[str, str], depth: int) -> None:

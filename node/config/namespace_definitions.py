@@ -222,11 +222,22 @@ class NamespaceLines(Kind):
 
     def parse(self, text: str, before: Value, /) -> Value:
         parts = {part.partition(" ")[0]: part for part in _parts(str(before) if text else "")}
-        added = (parse_definition(_words(part), is_stored=True) for part in _parts(text))
-        parts |= {each.name: str(each) for each in added}
+        parts |= dict(map(_normal_line, _parts(text)))
         value = _BETWEEN.join(parts.values())
         check_size(len(parts), value)
         return value
+
+
+def _normal_line(part: str) -> tuple[str, str]:
+    """The name and the text of one definition.
+
+    A stored PREFIX stays one. As LITERAL it would count as a change, and members of 0.13 could not start.
+    """
+    words = _words(part)
+    definition = parse_definition(words, is_stored=True)
+    pairs = zip(words[1::2], words[2::2], strict=True)
+    literal = {value for option, value in pairs if option.upper() == "LITERAL"}
+    return definition.name, definition.text(lambda each: prefix_option(each) if each in literal else "PREFIX")
 
 
 def check_typed_lines(text: str) -> None:

@@ -14,8 +14,8 @@ from typing import Final
 PREFIX_DATABASES: Final = "router-prefix-databases"
 FIRST_DATABASE: Final = "router-database"
 RETIRED: Final = {PREFIX_DATABASES: "no", FIRST_DATABASE: "0"}  # with their defaults
-# The first line of the files that apply and setup write, and of the one in which setup keeps its --set.
-STORED_HEADINGS: Final = ("# Written by grapevine ", "# Parameters for all processes. ")
+WRITTEN_HEADING: Final = "# Written by grapevine "  # begins the files that only our programs write
+STORED_HEADINGS: Final = (WRITTEN_HEADING, "# Parameters for all processes. ")  # there setup keeps its --set
 
 
 def is_default(name: str, text: str) -> bool:

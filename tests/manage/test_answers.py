@@ -1,15 +1,18 @@
 """What a request says comes back as it was said, and reaches the nodes in their own words."""
 
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
-from manage.groups import wanted_of
+from manage.groups import plan_of, wanted_of
+from manage.kubernetes.manifests import CONFIGURATION, KEYS, USERS, objects_of
 from manage.operations.costs import costs_by_group
+from manage.operations.node_checks import problem_of
 from manage.operations.request import Request
-from manage.parameters import checked, families, offered
-from manage.settings import ManagerSettings
+from manage.parameters import families, offered
+from manage.settings import Kubernetes, ManagerSettings
 from manage.state import ManagerState, decode, encode
 from manage.topics import WAITING_MAX, publish
 from manage.wire.documents import read_document
@@ -119,15 +122,38 @@ def test_a_parameter_keeps_its_spelling_and_has_its_effect(driver, family, name,
     assert driver.world.clusters["one"].config.parameters == before
 
 
-def test_a_prefix_that_is_a_pattern_is_refused_unless_it_is_stored(driver):
+def test_a_prefix_that_is_a_pattern_is_refused_unless_it_is_stored(driver, tmp_path):
     own, line = {"CacheParameterGroupName": "own"}, "a PREFIX sess:*"
     do(driver, "CreateCacheParameterGroup", **own, CacheParameterGroupFamily="redis7", Description="")
     pair = {"ParameterName": "namespace", "ParameterValue": line}
     with pytest.raises(Fault, match='write "sess:"'):
         driver.call("ModifyCacheParameterGroup", **own, ParameterNameValues=[pair])
 
-    name, for_nodes = checked("namespace", line, "redis7")
-    assert Config.load(None, [f"{name}={for_nodes}"]).text(name) == "a LITERAL sess:*"
+    do(
+        driver,
+        "CreateReplicationGroup",
+        ReplicationGroupId="one",
+        ReplicationGroupDescription="",
+        **TYPE,
+        **own,
+    )
+    state = driver.reconciler.state
+    group = state.groups["one"]
+    state.parameter_groups["own"].values = {"namespace": line}  # as 0.13 has left them
+    group.told = replace(group.told, parameters={**group.told.parameters, "namespace": line})
+
+    # Nothing is to be changed, and pods of 0.13 get no word that they cannot read.
+    assert wanted_of(state, group) == group.told
+    assert problem_of(state, group) == ""
+
+    settings = ManagerSettings(tmp_path, "secret", kubernetes=Kubernetes("caches", "grapevine:test", "fast"))
+    objects = objects_of(
+        plan_of(group, settings), group.told, {}, settings.kubernetes, reserves=False, restores=False
+    )
+    (text,) = (each["data"][CONFIGURATION] for each in objects if each["kind"] == "ConfigMap")
+    (tmp_path / CONFIGURATION).write_text(text.replace(KEYS, str(tmp_path)))
+    (tmp_path / USERS).touch()
+    assert Config.load(tmp_path / CONFIGURATION).text("namespace") == line
 
 
 @pytest.mark.parametrize("family", families())

@@ -35,6 +35,20 @@ def test_a_later_run_keeps_secrets_options_and_the_users_lines(tmp_path):
     assert "# mine" in (place / "shared.conf").read_text()
 
 
+def test_a_prefix_that_is_a_pattern_is_refused_in_the_users_file(tmp_path, capsys):
+    assert main(["setup"]) == 0
+    shared = tmp_path / "cluster/shared.conf"
+    before = shared.read_text()
+
+    shared.write_text(f"{before}namespace a PREFIX sess:*\n")
+    assert main(["setup"]) == 1
+    assert 'write "sess:"' in " ".join(capsys.readouterr().err.split())
+
+    shared.write_text(f"{before}namespace a LITERAL sess:*\n")
+    assert main(["setup"]) == 0
+    assert Config.load(tmp_path / "cluster/containers/7000.conf").text("namespace") == "a LITERAL sess:*"
+
+
 def test_machines_are_sent_to_apply(tmp_path, capsys):
     assert main(["setup", "10.0.0.1"]) == 2
     assert "use grapevine apply" in capsys.readouterr().err

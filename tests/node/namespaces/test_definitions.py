@@ -14,7 +14,9 @@ from client.resp import ErrorReply
 from node.config.config import Config, ConfigError, StartError
 from node.config.namespace_definitions import Definition, from_text, to_text
 from node.config.own_paths import NAMESPACES_FILE
+from node.config.siblings import LAUNCHER_LOCK
 from node.namespaces.statistics import statistics
+from node.server import Node
 from tests.support.in_process import call, pipeline, start_node
 from tests.support.oracle import Ours
 
@@ -208,15 +210,28 @@ def test_a_pattern_that_a_release_has_stored_keeps_its_meaning(tmp_path: Path, c
     assert "is taken literally" in caplog.text
     assert node.namespaces.encoded == stored.encode()  # members of 0.13 read it
 
-    # A restore defines it with its text, and a launcher passes on its cluster's settings.
+    # A restore defines it with its text.
     (definition,) = from_text(stored).values()
     (tmp_path / "target").mkdir()
     target = started(tmp_path / "target")
     assert run(target, f"NAMESPACE SET {definition}") == "OK"
     assert target.namespaces.encoded == stored.encode()
-    assert from_text(Config.load(None, [f"namespace={stored}"], is_stored=True).text("namespace")) == {
-        "old": definition
-    }
+
+
+@pytest.mark.parametrize("writer", ["setup", "apply", "manage", "launcher"])
+def test_a_pattern_in_a_configuration_of_0_13_opens_unchanged(tmp_path: Path, writer: str) -> None:
+    """Members of both releases compare the text, and 0.13 cannot read LITERAL."""
+    stored, own = "old PREFIX sess:* EVICT no", tmp_path / "node-7000"
+    own.mkdir()
+    if writer == "launcher":  # it passes on the settings of cluster.json
+        (tmp_path / LAUNCHER_LOCK).touch()
+        config = Config.load(None, [f"dir={own}", f"namespace={stored}"])
+    else:
+        (own / "7000.conf").write_text(f"# Written by grapevine {writer}.\nnamespace {stored}\n")
+        config = Config.load(own / "7000.conf")
+
+    assert config.show("namespace") == stored
+    assert [each.prefixes for each in Node(config).namespaces.catalog.definitions({})] == [("sess:*",)]
 
 
 def test_a_second_line_of_the_same_name_gets_a_warning(tmp_path: Path) -> None:
