@@ -98,9 +98,16 @@ def _set_wanted_shape(shape: Shape, nodes: Sequence[Address], harm: str) -> Conf
     async def do(reporter: Reporter) -> str:
         try:
             await reach(nodes[0], shape, reporter, trio.Event())
-            await prepare_surplus(nodes[0], shape, reporter)
+            failures = await prepare_surplus(nodes[0], shape, reporter)
         except (Failed, NoAnswer, BadView) as error:
             raise ActionFailed(str(error)) from None
+
+        # The page keeps only the end of a job, and the dialog has said to stop those nodes.
+        if failures:
+            raise ActionFailed(
+                f"the cluster has {shape}, but do not stop the surplus nodes yet: {'; '.join(failures)}."
+                " Mend that, and scale to the same shape again"
+            )
         return f"The cluster has {shape}."
 
     return ConfirmedAction(text + harm, do, long=True)

@@ -64,8 +64,9 @@ def _names_in(folders: Sequence[Path]) -> set[str]:
 
 async def hand_over_backups(
     leaving: Sequence[NodeView], staying: Sequence[NodeView], reporter: Reporter
-) -> None:
-    """Lets the primaries among `staying` adopt the parts, in turn. A failure is only reported."""
+) -> list[str]:
+    """Lets the primaries among `staying` adopt the parts, in turn. Reports and returns what has failed."""
+    failures = []
     takers = [each for each in staying if each.owned] or staying
     for number, view in enumerate(leaving if takers else ()):
         taker = takers[number % len(takers)].address
@@ -75,11 +76,13 @@ async def hand_over_backups(
             reporter.progress(f"moving the backups of {view.address} to {taker}")
             names = await call_ok(taker, "BACKUP", "ADOPT", view.id, timeout_ms=WRITE_MS)
         except Refused as error:
-            reporter.note(
-                f"warning: any parts of backups on {view.address} stay in its directory, and the cluster then"
-                f" lacks them: {error}"
+            failures.append(
+                f"any parts of backups on {view.address} stay in its directory, and the cluster then lacks"
+                f" them: {error}"
             )
+            reporter.note(f"warning: {failures[-1]}")
             continue
         for name in names if isinstance(names, list) else ():
             if isinstance(name, bytes):
                 await send_to_all([view.address], "BACKUP", "DROP", name.decode())
+    return failures

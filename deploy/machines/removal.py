@@ -126,7 +126,7 @@ class _Removal:
         findings = await check_parameters(
             {each.address: each for each in found.views}, {}, replicas=after.replicas
         )
-        findings += await stranded_backups(found.views, sorted(map(str, (found.dead | found.lost).values())))
+        findings += await stranded_backups(found.views, sorted(map(str, found.down_nodes)))
         of_apps = app_routers({each.address: each for each in found.views})
         voting = {each.place.machine for each in found.elsewhere if each.address not in of_apps}
         if any(each.address not in of_apps for each in found.here) and len(voting) < MACHINES_MIN:

@@ -48,6 +48,12 @@ class Survey:
     def views(self) -> list[NodeView]:
         return [*self.here, *self.elsewhere]
 
+    @property
+    def down_nodes(self) -> list[Address]:
+        """The dead and the lost members, except those that are known to be routers."""
+        routers = listed_members(self.views, ROUTERS_DOWN)
+        return [at for member_id, at in (self.dead | self.lost).items() if member_id not in routers]
+
     def remembering(self, member_id: str) -> list[NodeView]:
         """The members that stay and know this lost one. Those that have joined since do not."""
         return [each for each in self.elsewhere if member_id in listed_members([each], LOST)]

@@ -118,7 +118,7 @@ class _Keeper:
         reporter.note(decision.reason)
         try:
             await scale(
-                self._directory, decision.shards, None, reporter, stop, dry_run=self._dry_run, may_evict=False
+                self._directory, decision.shards, None, reporter, stop, dry_run=self._dry_run, may_lose=False
             )
         except (Failed, ConfigError, OSError) as error:
             reporter.failed(str(error))

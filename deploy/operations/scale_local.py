@@ -81,14 +81,14 @@ async def scale(
     *,
     dry_run: bool,
     ending: Sequence[int] = (),
-    may_evict: bool = True,
+    may_lose: bool = True,
 ) -> int:
     """Returns 0 when the cluster has that shape. Setting `stop` interrupts it.
 
     Args:
         shards, replicas: None keeps the current number.
         ending: the ports of replicas to remove first, if they still exist.
-        may_evict: False keeps the shards if fewer have no room for the data, or would cost a backup.
+        may_lose: False keeps the shards if fewer have no room for the data, or if a backup would lose a part.
     """
     try:
         await _until_formed(directory, reporter, stop)
@@ -110,8 +110,8 @@ async def scale(
             if found is not None:
                 if found.moves:
                     await show_moves(reporter, found.nodes, found.moves, found.views)
-                if shape.shards < there.shards and not may_evict:
-                    _refuse_loss(found)
+                if not may_lose:
+                    _refuse_loss(found, shrinks=shape.shards < there.shards)
                 if not await is_accepted(reporter, found.findings, stop, has_warned=found.lacks_room):
                     return 1
 
@@ -134,8 +134,9 @@ async def scale(
     return 0
 
 
-def _refuse_loss(found: Forecast) -> None:
-    if found.lacks_room:
+def _refuse_loss(found: Forecast, *, shrinks: bool) -> None:
+    """Growing, too, removes a node that is down, with its files."""
+    if shrinks and found.lacks_room:
         raise Failed("the shards stay, because fewer have no room for the data")
     for finding in found.stranded:
         raise Failed(f"the shards stay: {finding}")

@@ -112,14 +112,21 @@ async def check_shape(views: Sequence[NodeView], shape: Shape) -> list[Finding]:
     return findings
 
 
-async def prepare_surplus(address: Address, shape: Shape, reporter: Reporter) -> None:
-    """The operator may stop any node without slots next, so none of them may keep a part of a backup."""
+async def prepare_surplus(address: Address, shape: Shape, reporter: Reporter) -> list[str]:
+    """The operator may stop any node without slots next, so none of them may keep a part of a backup.
+
+    Returns:
+        The failures of `hand_over_backups`.
+    """
     views = (await discover(address))[1].values()
     nodes = [each for each in views if isinstance(each, NodeView) and each.role != "router"]
-    if (surplus := len(nodes) - shape.nodes) > 0:
-        primaries = [each for each in nodes if each.owned]
-        await hand_over_backups([each for each in nodes if not each.owned], primaries, reporter)
-        reporter.note(f"surplus nodes: {surplus}. They stay members until you remove them")
+    if (surplus := len(nodes) - shape.nodes) <= 0:
+        return []
+
+    primaries = [each for each in nodes if each.owned]
+    failures = await hand_over_backups([each for each in nodes if not each.owned], primaries, reporter)
+    reporter.note(f"surplus nodes: {surplus}. They stay members until you remove them")
+    return failures
 
 
 def _by_port(view: NodeView) -> tuple[int, str]:

@@ -98,5 +98,5 @@ async def test_the_console_warns_also_without_a_launcher(cluster, monkeypatch):
 
 async def test_the_autoscaler_keeps_the_shards_that_the_data_needs(cluster):
     with pytest.raises(Failed, match="the shards stay"):
-        await scale(cluster.directory, 1, None, Screen(), trio.Event(), dry_run=False, may_evict=False)
+        await scale(cluster.directory, 1, None, Screen(), trio.Event(), dry_run=False, may_lose=False)
     assert sum(cluster.node(each).dbsize() for each in cluster.ports) == 1_300

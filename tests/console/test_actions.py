@@ -23,10 +23,11 @@ from console import command_box
 from console.actions import ActionFailed, ConfirmedAction, parameters, plan, primaries
 from console.authentication import HttpRefusal
 from console.cluster import ClusterPages
-from console.jobs import JOBS_MAX, Jobs
+from console.jobs import JOBS_MAX, JobReporter, Jobs
 from console.pages import RunningCluster
-from console.scaling import _check_rights
+from console.scaling import _check_rights, plan_scale
 from console.sessions import LoginSession
+from node.backups.local_backup import make_kept
 from node.config.redis_conf import EFFECTIVE_PARAMETERS, EVERY_PARAMETER
 from tests.node.follow.clusters import start_ours
 from tests.support.in_process import HANG_UP, call, start_node, start_scripted
@@ -234,6 +235,34 @@ async def test_a_user_who_may_not_ask_its_name_does_not_scale_as_the_default_use
     await call(address, "ACL SETUSER auditor on >word +acl|dryrun")
     with acting_as(Login("auditor", "word")), pytest.raises(ActionFailed, match="may not scale"):
         await _check_rights(address)
+
+
+@pytest.mark.slow
+async def test_scaling_without_a_launcher_takes_the_backups_off_the_surplus_nodes(
+    nursery, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("deploy.operations.scale_remote.CALM_S", 0.1)
+    ours = await start_ours(nursery, tmp_path, 1, replica=True)
+    primary, surplus = ours.addresses
+    await make_kept([primary], "monday")
+    await call(surplus, f"BACKUP ADOPT {ours.nodes[0].service.id}")
+    await call(primary, "BACKUP DROP monday")
+
+    async def scale():
+        action = await plan_scale({"shards": "1", "replicas": "0"}, await observe_all(ours.addresses))
+        return await action.do(JobReporter({}))
+
+    async def holders():
+        return [each for each in ours.addresses if await call(each, "BACKUP LIST")]
+
+    await call(primary, "ACL SETUSER default -backup|adopt")
+    with pytest.raises(ActionFailed, match=f"do not stop the surplus nodes yet: .*{surplus}.*NOPERM"):
+        await scale()
+    assert await holders() == [surplus]
+
+    await call(primary, "ACL SETUSER default +@all")
+    assert (await scale()).startswith("The cluster has 1 shard")
+    assert await holders() == [primary]
 
 
 @pytest.mark.slow

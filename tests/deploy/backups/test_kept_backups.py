@@ -19,6 +19,10 @@ from deploy.backups.backup_files import find_source
 from deploy.backups.hand_over import hand_over_backups, stranded_backups
 from deploy.backups.kept_backups import copy, find_kept, parameter_at
 from deploy.backups.verify import verify
+from deploy.commands.plain_screen import PlainScreen
+from deploy.machines.removal import _Removal
+from deploy.machines.survey import ROUTERS_DOWN, Survey
+from gossip.shape import Shape
 from node.backups.kept import Inventory
 from node.backups.local_backup import make_kept
 from node.persistence.file_keys import MAGIC
@@ -66,6 +70,27 @@ async def test_only_backups_that_need_a_node_that_is_down_are_named(nursery, tmp
     await call(staying, "ACL SETUSER default -backup")
     (finding,) = await stranded_backups(views[:1], ["b"])
     assert (finding.destroys, "NOPERM" in finding.text) == (True, True)
+
+
+async def test_remove_asks_about_the_backups_of_a_dead_node_but_not_of_a_router(nursery, tmp_path, capsys):
+    addresses = (await start_ours(nursery, tmp_path, 2)).addresses
+    await make_kept(addresses, NAME)
+    staying, down = await observe(addresses[0], TIMEOUT_MS), {"b": addresses[1]}
+    script = PlainScreen()
+    script.asks = True
+
+    async def goes_on(view, dead, lost):
+        found, shape = Survey([], [view], dead, lost, []), Shape(1, 0)
+        return await _Removal("old", found, view, shape, shape, script, trio.Event()).propose()
+
+    for dead, lost in ((down, {}), ({}, down)):
+        assert not await goes_on(staying, dead, lost)
+        said = capsys.readouterr().err
+        assert (f"cannot be restored: {NAME}" in said, "add --yes" in said) == (True, True), said
+
+    assert await goes_on(replace(staying, info={**staying.info, ROUTERS_DOWN: f"b@{down['b']}"}), down, {})
+    script.asks = False  # as with --yes
+    assert await goes_on(staying, down, {})
 
 
 async def test_a_copy_has_every_part_also_after_its_node_has_handed_it_over(nursery, tmp_path):

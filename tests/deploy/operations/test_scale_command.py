@@ -1,10 +1,13 @@
 """`grapevine scale`: which nodes it chooses, and what it refuses before it changes anything."""
 
 import os
+import re
+import signal
 import socket
 from dataclasses import replace
 
 import pytest
+import trio
 from cryptography import x509
 
 from client.errors import Failed
@@ -12,16 +15,20 @@ from client.login import Login
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
+from deploy.commands.plain_screen import PlainScreen
 from deploy.local.access.certificates import make_certificates
-from deploy.local.node_directory import clear_directory
+from deploy.local.node_directory import KEPT_FOLDER, clear_directory
 from deploy.local.record import ClusterRecord, existing_record, read_record, write_record
 from deploy.local.reshaping import shape_of
+from deploy.operations.autoscaling import Decision
+from deploy.operations.scale_auto import AutoscaleOptions, _Keeper
 from deploy.operations.scale_local import _Scaling, ports_for_new_nodes, resize, scaling_alone
 from deploy.operations.scale_memcached import _announce_nodes
 from deploy.processes import identify
 from deploy.spec.plan import ClusterPlan
 from deploy.spec.settings import SharedSettings
 from gossip.shape import Shape
+from node.backups.local_backup import make_kept
 from node.lifecycle.stop_mark import is_stopping
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.in_process import call, start_node
@@ -91,6 +98,22 @@ def test_scaling_gives_up_on_a_node_that_cannot_be_forgotten(tmp_path, capsys, m
         monkeypatch.setattr("client.login._present", Login())
         assert main(["scale", "--replicas", "0", "--dir", str(tmp_path), "--user", "default"]) == 1
         assert "NOPERM" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_autoscaling_deletes_no_part_of_a_backup(tmp_path, capsys):
+    with running_cluster(tmp_path, shards=2, restart=False, secured=False) as cluster:
+        staying, dead = (each.address for each in cluster.whole().primaries())
+        trio.run(make_kept, [staying, dead], "monday")
+        os.kill(cluster.pid(dead.port), signal.SIGKILL)
+        dry_run = ("scale", "--dry-run", "--dir", str(tmp_path))
+        wait_until(lambda: grapevine(*dry_run).returncode == 0, "every shard serves", within_s=60)
+
+        keeper = _Keeper(tmp_path, AutoscaleOptions(), PlainScreen(), dry_run=False)
+        for shards in (1, 3):
+            trio.run(keeper._act, Decision(shards, False, "a test"), trio.Event())
+            assert re.search("the shards stay: .* cannot be restored: monday", capsys.readouterr().err)
+            assert (tmp_path / f"node-{dead.port}" / KEPT_FOLDER / "monday").exists()
 
 
 def test_a_new_node_leaves_the_first_address_to_a_router(tmp_path):
