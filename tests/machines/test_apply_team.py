@@ -21,7 +21,7 @@ STATE = "var/lib/grapevine-apply/state.json"
 OWN_CERTIFICATE = """
 (cd cluster/10.0.0.3/etc && openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=witness -days 90 \\
     -CA ../../tls/ca.crt -CAkey ../../tls/ca.key -keyout node.key -out node.crt \\
-    -addext subjectAltName=IP:10.0.0.3 -addext basicConstraints=CA:false)
+    -addext subjectAltName=IP:10.0.0.3,DNS:cache.example -addext basicConstraints=CA:false)
 """
 # It writes until a write fails, and prints the last one that was acknowledged.
 WRITER = """
