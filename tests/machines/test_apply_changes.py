@@ -7,6 +7,7 @@ import time
 import pytest
 
 from tests.machines.machine import STAND_IN
+from tests.machines.recipes import blocks
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.machines, pytest.mark.skipif(STAND_IN, reason="needs systemd")]
@@ -31,10 +32,10 @@ class Operator:
             f"REDISCLI_AUTH={password or self.password} {CLI} {words}", quiet=True
         ).strip()
 
-    def timed(self, task, options=""):
+    def timed(self, task, command=APPLY):
         began_s = time.monotonic()
-        text = self.station.run(f"{APPLY} {options}")
-        self.times.append(f"{task}: {APPLY} {options}: {time.monotonic() - began_s:.1f} s")
+        text = self.station.run(command)
+        self.times.append(f"{task}: {command.strip()}: {time.monotonic() - began_s:.1f} s")
         assert ("restart" in text, "warning" in text) == (False, False)
         return text
 
@@ -90,19 +91,22 @@ def ask_before_harm(operator):
 
 def rotate_gossip_key(operator):
     old = operator.etc(1, "gossip.keys").strip()
-    operator.timed("rotate the gossip key", "--rotate gossip-key")
+    operator.timed("rotate the gossip key", *blocks("changes", "Rotate the gossip key"))
     assert old not in operator.etc(1, "gossip.keys")
 
 
 def rotate_password(operator):
     station, old = operator.station, operator.password
+    (block,) = blocks("changes", "Rotate the password")
+    first, _, second = block.splitlines()
+
     with operator.writer() as before:
-        text = operator.timed("rotate the password, first", "--rotate password")
+        text = operator.timed("rotate the password, first", first)
         assert (operator.password != old, operator.password in text, old in text) == (True, False, False)
         assert operator.cli("set a 1", old) == operator.cli("set a 1") == "OK"
 
     with operator.writer() as after:
-        operator.timed("rotate the password, second", "--retire-password")
+        operator.timed("rotate the password, second", second)
         assert "WRONGPASS" in operator.cli("set a 1", old)
     assert [" 0 errors" in each[0] for each in (before, after)] == [True, True]
 
