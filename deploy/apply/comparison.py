@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -129,13 +129,8 @@ class Comparison:
         if restarts and self.file.wheel_version not in ("", view.version):
             yield Change("version", view.version, self.file.wheel_version)
 
-    async def users(self, earlier: Sequence[Sequence[str]]) -> list[UserChange]:
-        """`earlier`: the lines of members' files that this run replaces."""
-        files = []
-        for lines in dict.fromkeys(map(tuple, earlier)):
-            with suppress(ConfigError, Failed):  # no member has got its users from such a file
-                files.append(FileUsers.parse(lines))
-
+    async def users(self, hosts: Mapping[str, Host], earlier: Sequence[FileUsers]) -> list[UserChange]:
+        """`earlier`: see `user_changes`."""
         present: dict[Address, Mapping[str, User]] = {}
         errors: list[str] = []
 
@@ -151,8 +146,16 @@ class Comparison:
             self.obstacles.append(f"cannot compare the users with the file: {min(errors)}")
 
         # If the owner has taken ACL from the members' login, an edit must fail, and not pass for done.
-        told = [present[at] for at in sorted(present)] or [each.by_name for each in files]
-        return list(user_changes(told, self.wanted_users, files))
+        told = [present[at] for at in sorted(present)]
+        told = told or [each.by_name for each in users_of(host.lines for host in hosts.values())]
+        return list(user_changes(told, self.wanted_users, earlier))
+
+
+def users_of(files: Iterable[Sequence[str]]) -> Iterator[FileUsers]:
+    """`files`: the lines of members' files."""
+    for lines in dict.fromkeys(map(tuple, filter(None, files))):
+        with suppress(ConfigError, Failed):  # no member has got its users from such a file
+            yield FileUsers.parse(lines)
 
 
 def keys_of(view: NodeView) -> tuple[str, ...]:

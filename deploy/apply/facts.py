@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from client.inspection.finding import Finding
 from client.topology import Address
 from deploy.machines.layout import Member
 from gossip.shape import Shape
+
+if TYPE_CHECKING:
+    from deploy.apply.user_drift import FileUsers
 
 # The names of changes that are no parameters. provision.sh prints the second.
 GOSSIP_KEYS: Final = "gossip keys"
@@ -160,6 +163,7 @@ class Fleet:
         keys: the ids of the gossip keys that the members are to have.
         settings: those of the cluster that override a parameter of the file.
         users: those that differ from the file.
+        earlier_users: those of earlier files, unless the members have shown that they have the new ones.
     """
 
     hosts: Mapping[str, Host]
@@ -172,6 +176,7 @@ class Fleet:
     keys: tuple[str, ...] = ()
     settings: Sequence[Change] = ()
     users: Sequence[UserChange] = ()
+    earlier_users: Sequence[FileUsers] = field(default=(), repr=False)
 
     def grows_first(self, shape: Shape) -> bool:
         """Whether the changes that need room can wait for this shape. A restart would bring them along."""

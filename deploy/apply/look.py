@@ -17,14 +17,15 @@ from client.inspection.node_view import NodeView, Views, observe_all
 from client.settings import settings_at
 from client.topology import Address
 from deploy.apply.cluster_file import ClusterFile
-from deploy.apply.comparison import Comparison, keys_of, lines_of
+from deploy.apply.comparison import Comparison, keys_of, lines_of, users_of
+from deploy.apply.earlier_users import read_earlier_users
 from deploy.apply.facts import Change, Cluster, Fleet, Host, Process, Source, Unit
 from deploy.apply.harms import harms_by_files, harms_to_members
 from deploy.apply.host_files import HostFolder, is_node, port_of
 from deploy.apply.installations import DOWN, NOT_RUNNING
 from deploy.apply.rotation import gossip_keys
 from deploy.apply.ssh import SSH_AT_ONCE, Ssh, Unreachable, lines_after
-from deploy.apply.user_drift import FileUsers
+from deploy.apply.user_drift import FileUsers, unsettled
 from deploy.following.side import Layout, Side, survey
 from deploy.following.switch_checks import is_fenced, is_held
 from deploy.local.stopping import finds_data_again, is_last_copy
@@ -61,17 +62,19 @@ async def look(
     directory = folders[file.members[0].host].path.parent
     fleet = Fleet(hosts, obstacles=[*_release_conflicts(file, seen)][:1], keys=gossip_keys(directory).ids)
     installed = _installed(hosts) or before
+    replaced = [*(each.lines for each in hosts.values()), lines_of(before) if before else ()]
+    earlier = [*read_earlier_users(directory), *users_of(replaced)]
 
     views = (
         each for each in seen.values() if isinstance(each, NodeView) and each.ranges and not each.removed
     )
     if asked := min(views, key=lambda each: (not each.serving, each.role == "router"), default=None):
-        earlier = [each.lines for each in hosts.values() if each.lines] + (
-            [lines_of(before)] if before else []
-        )
         fleet = await _with_members(fleet, file, directory, asked, after, earlier)
     else:
         fleet = replace(fleet, obstacles=[*fleet.obstacles, *[*_locked_out(hosts, seen)][:1]])
+
+    wanted, members_match = FileUsers.parse(lines_of(after)), asked is not None and not fleet.users
+    fleet = replace(fleet, earlier_users=unsettled(earlier, wanted, members_match=members_match))
 
     is_stopped = asked is None and not all(isinstance(each, NodeView) for each in seen.values())
     if installed and (asked or is_stopped):  # a stopped cluster has its keys
@@ -89,9 +92,9 @@ async def _with_members(
     directory: Path,
     asked: NodeView,
     router: Config,
-    earlier: Sequence[Sequence[str]],
+    earlier: Sequence[FileUsers],
 ) -> Fleet:
-    """Adds the cluster, and how its members differ from the file. `earlier`: see `Comparison.users`."""
+    """Adds the cluster, and how its members differ from the file. `earlier`: see `user_changes`."""
     _, seen = await discover(asked.address)
     settings = await settings_at(asked.address)
     comparison = Comparison(file, directory, seen, settings, fleet.keys, FileUsers.parse(lines_of(router)))
@@ -100,7 +103,7 @@ async def _with_members(
         hosts=await comparison.with_changes(fleet.hosts),
         cluster=await _cluster_at(asked, seen, file.shared),
         settings=list(_overrides(file, settings)),
-        users=await comparison.users(earlier),
+        users=await comparison.users(fleet.hosts, earlier),
     )
 
     grows_first = fleet.grows_first(file.shape)

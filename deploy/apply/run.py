@@ -20,6 +20,7 @@ from client.topology import Address
 from deploy.apply.access import Access, access_in
 from deploy.apply.cluster_file import WHEELS, ClusterFile
 from deploy.apply.conversion import drop_options
+from deploy.apply.earlier_users import keep_earlier_users
 from deploy.apply.facts import GOSSIP_KEY, Fleet, Goal
 from deploy.apply.host_files import host_folders, write_hosts, write_targets
 from deploy.apply.hosts import Hosts
@@ -85,6 +86,7 @@ class Apply:
 
         self._reporter.begin_changes()
         drop_options(self._file.directory)
+        keep_earlier_users(self._file.directory, fleet.earlier_users)
         self._begin_rotation(self._file.directory)
         for note in self._write(self._file.directory):
             if not note.startswith("warning"):
@@ -141,6 +143,7 @@ class Apply:
         plan = make_plan(self._goal, fleet)
         if rest := [*plan.refusals, *(f"still to do: {each}" for each in plan.steps if each in taken)]:
             raise Failed("\n".join([*rest, "the hosts do not match the file yet: see grapevine status"]))
+        keep_earlier_users(self._file.directory, fleet.earlier_users)
         for each in fleet.harms if plan.steps else ():
             self._reporter.warn(str(each))
         self._show(plan)

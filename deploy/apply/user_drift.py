@@ -7,7 +7,7 @@ has been edited. Otherwise somebody has overridden the file, perhaps to revoke a
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -34,6 +34,10 @@ class User:
         words = split_rules(line)[1:]
         passwords = frozenset(each for each in words if each == "nopass" or each.startswith("#"))
         return cls(passwords, tuple(each for each in words if each not in passwords))
+
+    def line(self, name: str) -> str:
+        """The inverse of `parse`."""
+        return " ".join([name, *self.rules, *sorted(self.passwords)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +66,7 @@ def user_changes(
 
     Args:
         present: the users of each member.
-        earlier: the files that the hosts have, and those of the last run.
+        earlier: the files that the hosts have, that of the last run, and the `unsettled` ones.
     """
     files = [wanted, *earlier]
     describes_default = any(each.describes_default for each in files)
@@ -75,6 +79,15 @@ def user_changes(
             unknown = [each for each in others if each not in known]
             text = _describe((unknown or others)[0], after)
             yield UserChange(name, text, bool(unknown), _command(name, after, is_whole=is_whole))
+
+
+def unsettled(earlier: Iterable[FileUsers], wanted: FileUsers, *, members_match: bool) -> list[FileUsers]:
+    """The earlier files whose users the members may still have. A later look must know them."""
+    found: list[FileUsers] = []
+    for each in () if members_match else earlier:
+        if each != wanted and each not in found:
+            found.append(each)
+    return found
 
 
 def _part(user: User | None, *, is_whole: bool) -> User | None:

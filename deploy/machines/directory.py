@@ -30,9 +30,11 @@ from router.proxy.config_set import conflict_of
 ENVIRONMENT_FILE: Final = "environment"
 GOSSIP_KEYS: Final = "gossip.keys"
 OLD_PASSWORD_FILE: Final = "old-password"
+EARLIER_USERS_FILE: Final = "earlier-users.json"
 OWN_NAMES: Final = frozenset(
     {
         ".gitignore",
+        EARLIER_USERS_FILE,
         ENVIRONMENT_FILE,
         MEMBER_PASSWORD_FILE,
         OLD_PASSWORD_FILE,

@@ -4,6 +4,7 @@ Each step is a series of small effects, so a run can end between any two. A step
 operation needs, and `check` asserts what must hold at every moment.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -12,7 +13,7 @@ from client.topology import Address
 from deploy.apply import steps
 from deploy.apply.facts import GOSSIP_KEYS, Change, Cluster, Fleet, Goal, Host, Process, Source, Unit
 from deploy.apply.generations import Generation, Standing, following, newest, standing
-from deploy.apply.user_drift import FileUsers, User, user_changes
+from deploy.apply.user_drift import FileUsers, User, unsettled, user_changes
 from deploy.machines.layout import Layout, Member
 from gossip.shape import Shape
 
@@ -75,6 +76,7 @@ class Directory:
     last: Wish | None = None
     folders: set[str] = field(default_factory=set)
     generation: Generation | None = None
+    earlier_users: Sequence[FileUsers] = ()
 
     def copy(self):
         return replace(self, folders=set(self.folders))
@@ -143,11 +145,12 @@ class World:
         latest = newest(self.directory.generation, self._generations(wish))
         self.directory = next(each for each in self.held.values() if each.generation == latest).copy()
 
-    def begin(self, wish):
+    def begin(self, wish, fleet):
         """What a run writes before its first step."""
         self.could_vote = self.is_formed and self.has_majority()
         directory = self.directory
         directory.generation = following(directory.generation, self._generations(wish), repr(wish), "name")
+        directory.earlier_users = fleet.earlier_users
         directory.last = wish
         directory.folders |= wish.layout.hosts.keys()
         self.held |= {host: directory.copy() for host in self._reached(wish) if host in wish.layout.hosts}
@@ -159,8 +162,9 @@ class World:
         names = (*wish.layout.hosts, *sorted(self.directory.folders))
         hosts = {host: self._host(host, wish, is_seen) for host in names}
         fleet = Fleet(hosts, source=self.source if wish.has_source else Source.NONE, keys=wish.keys)
+        earlier, wanted = self._earlier_users(), users_with(wish.password)
         if not is_seen:
-            return fleet
+            return replace(fleet, earlier_users=unsettled(earlier, wanted, members_match=False))
 
         members = {
             at: Process(each.kind, self.answers(at), each.is_on_voting_host)
@@ -169,13 +173,14 @@ class World:
         trouble = "" if self.has_majority() else "no majority"
         cluster = Cluster(members, self.shape, trouble, self.follow_mode, self.has_keys)
         settings = [] if self.setting in (None, wish.value) else [value_change(self.setting, wish.value)]
-        return replace(fleet, cluster=cluster, settings=settings, users=self._users(wish))
+        users = list(user_changes([users_with(each).by_name for each in self.passwords()], wanted, earlier))
+        kept = unsettled(earlier, wanted, members_match=not users)
+        return replace(fleet, cluster=cluster, settings=settings, users=users, earlier_users=kept)
 
-    def _users(self, wish):
-        earlier = {each.files.password for at, each in self.installed.items() if at.host not in self.off}
-        earlier.add(self.directory.last.password)
-        present = [users_with(each).by_name for each in self.passwords()]
-        return list(user_changes(present, users_with(wish.password), list(map(users_with, earlier))))
+    def _earlier_users(self):
+        files = [each.files for at, each in self.installed.items() if at.host not in self.off]
+        passwords = {each.password for each in (*files, self.directory.last) if each}
+        return [*self.directory.earlier_users, *map(users_with, sorted(passwords))]
 
     def _host(self, host, wish, is_seen):
         if host in self.off:

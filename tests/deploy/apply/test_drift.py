@@ -2,9 +2,12 @@
 
 import pytest
 
+from client.errors import Failed
+from deploy.apply.earlier_users import keep_earlier_users, read_earlier_users
 from deploy.apply.parameter_drift import parameter_changes, start_lines
 from deploy.apply.steps import describe
 from deploy.apply.user_drift import OLD_PASSWORD_MARK, FileUsers, user_changes
+from deploy.machines.directory import EARLIER_USERS_FILE
 from node.acl.rules import password_digest
 from node.config.config import Config
 
@@ -95,3 +98,23 @@ def test_a_rotation_leaves_the_rules_of_default_alone():
     old, new = password_digest(b"a"), password_digest(b"b")
     (change,) = compared(["user default on >a ~a* +get"], [], ["requirepass b", f"{OLD_PASSWORD_MARK}{old}"])
     assert change.command == ("SETUSER", "default", "resetpass", *sorted([f"#{old}", f"#{new}"]))
+
+
+def test_the_directory_keeps_earlier_users_without_their_passwords(tmp_path):
+    lines = [["requirepass first"], [f"{SHOP} (~a* +get)", "user default on nopass ~b* +get"]]
+    files = list(map(FileUsers.parse, lines))
+    keep_earlier_users(tmp_path, files)
+    assert read_earlier_users(tmp_path) == files
+    assert "first" not in (tmp_path / EARLIER_USERS_FILE).read_text()
+
+    keep_earlier_users(tmp_path, [])
+    assert (read_earlier_users(tmp_path), list(tmp_path.iterdir())) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"), [("{", "damaged"), ("[]", "damaged"), ('{"format": 2}', "newer")]
+)
+def test_earlier_users_that_cannot_be_read(tmp_path, text, reason):
+    (tmp_path / EARLIER_USERS_FILE).write_text(text)
+    with pytest.raises(Failed, match=reason):
+        read_earlier_users(tmp_path)

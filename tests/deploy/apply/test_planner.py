@@ -18,6 +18,7 @@ from tests.deploy.apply.fleet import BROKEN, HARMFUL, Stuck, Wish, World, files_
 
 HOSTS = [f"10.0.0.{number}" for number in range(1, 10)]
 OLDER = "an older copy"
+OVERRIDE = 7  # a value and a password that no file has
 
 
 def wish_for(machines, shards=1, replicas=1, witnesses=(), apps=(), routers=1, **more):
@@ -37,9 +38,10 @@ def run(world, wish, *, switches=False, resets=False, effects_max=math.inf):
     """Returns the plan, or None after an interruption. Raises Stuck."""
     if world.is_older(wish):
         return Plan(refusals=[OLDER])
-    plan = plan_for(world, wish, switches=switches, resets=resets)
+    fleet = world.look(wish)
+    plan = make_plan(wish.goal(switches=switches, resets=resets), fleet)
     if not plan.refusals:
-        world.begin(wish)
+        world.begin(wish, fleet)
 
     effects = (effect for step in plan.steps for effect in world.effects(step, wish))
     for count, _ in enumerate(effects):
@@ -139,6 +141,7 @@ class Team:
         first = plan_for(world, wish, switches=switches)
         seen.update(names(first))
         resets = any("--reset" in each for each in first.refusals)
+        assert not resets or world.setting is not None or world.stored_password == OVERRIDE
         while not (plan := run(world, wish, switches=switches, resets=resets, effects_max=rng.randrange(40))):
             seen["interrupted"] += 1
             if rng.random() < 0.5:
@@ -160,7 +163,9 @@ class Team:
         if world.shape and rng.random() < 0.5:
             self.change_places()
         if world.shape and rng.random() < 0.1:
-            world.setting, world.stored_password = rng.choice([(7, world.stored_password), (None, 7)])
+            world.setting, world.stored_password = rng.choice(
+                [(OVERRIDE, world.stored_password), (None, OVERRIDE)]
+            )
 
         wanted = edited(self.wish, rng)
         if is_settled and world.follow_mode != "following" and rng.random() < 0.3:
@@ -259,7 +264,7 @@ def test_a_value_that_costs_the_majority_can_be_taken_back():
 def test_what_overrides_the_file_is_reset_only_on_request(override, step):
     wish = wish_for(HOSTS[:3])
     world = made(wish)
-    setattr(world, override, 7)
+    setattr(world, override, OVERRIDE)
 
     assert "add --reset" in run(world, wish).refusals[0]
     assert names(run(world, wish, resets=True)) == [step]
@@ -272,6 +277,39 @@ def test_a_stored_password_is_no_override_if_apply_has_set_it():
         run(world, wish_for(HOSTS[:3], password=password), effects_max=0)
         assert not run(world, wish_for(HOSTS[:3], password=password)).refusals
     assert (world.passwords(), world.restarts) == ({0}, 0)
+
+
+def test_the_password_of_an_abandoned_run_is_no_override():
+    world = made(wish_for(HOSTS[:3]))
+    run(world, wish_for(HOSTS[:3], password=1), effects_max=0)
+
+    second = wish_for(HOSTS[:3], password=2)
+    world.begin(second, world.look(second))
+    assert not run(world, second).refusals
+    assert_matches(world, second)
+
+
+@pytest.mark.parametrize("has_crashed", [True, False], ids=["crashed", "not formed"])
+def test_a_password_can_change_while_no_cluster_answers(has_crashed):
+    world = World()
+    run(world, wish_for(HOSTS[:3]), effects_max=math.inf if has_crashed else 6)
+    if has_crashed:
+        run(world, wish_for(HOSTS[:3], password=1))
+        for each in world.installed.values():
+            each.loaded = None
+
+    wish = wish_for(HOSTS[:3], password=2)
+    assert not run(world, wish).refusals
+    assert_matches(world, wish)
+
+
+def test_a_return_to_an_earlier_password_is_an_override_once_the_members_had_the_new_one():
+    world, wish = made(wish_for(HOSTS[:3])), wish_for(HOSTS[:3], password=1)
+    while run(world, wish).steps:
+        pass
+
+    world.stored_password = 0
+    assert "add --reset" in run(world, wish).refusals[0]
 
 
 @pytest.mark.parametrize("keys", [("new",), ("new", "key")])
