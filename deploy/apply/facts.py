@@ -48,7 +48,7 @@ class Change:
 
     Attributes:
         needs_room: it harms less, or not at all, once the cluster has more shards or replicas.
-        relieves: it is the opposite of such a change, and may end a refusal of writes.
+        relieves: it may end a refusal of writes, and evicts no key.
     """
 
     name: str
@@ -162,6 +162,7 @@ class Fleet:
         harms: what the new parameters and the new shape would do to the cluster.
         keys: the ids of the gossip keys that the members are to have.
         settings: those of the cluster that override a parameter of the file.
+        matching_settings: the names of those that have the file's value.
         users: those that differ from the file.
         earlier_users: those of earlier files, unless the members have shown that they have the new ones.
     """
@@ -175,6 +176,7 @@ class Fleet:
     harms: Sequence[Finding] = ()
     keys: tuple[str, ...] = ()
     settings: Sequence[Change] = ()
+    matching_settings: Sequence[str] = ()
     users: Sequence[UserChange] = ()
     earlier_users: Sequence[FileUsers] = field(default=(), repr=False)
 

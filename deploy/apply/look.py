@@ -23,6 +23,7 @@ from deploy.apply.facts import Change, Cluster, Fleet, Host, Process, Source, Un
 from deploy.apply.harms import harms_by_files, harms_to_members
 from deploy.apply.host_files import HostFolder, is_node, port_of
 from deploy.apply.installations import DOWN, NOT_RUNNING
+from deploy.apply.parameter_drift import change_of
 from deploy.apply.rotation import gossip_keys
 from deploy.apply.ssh import SSH_AT_ONCE, Ssh, Unreachable, lines_after
 from deploy.apply.user_drift import FileUsers, unsettled
@@ -97,12 +98,16 @@ async def _with_members(
     """Adds the cluster, and how its members differ from the file. `earlier`: see `user_changes`."""
     _, seen = await discover(asked.address)
     settings = await settings_at(asked.address)
+    overrides = list(_overrides(file, settings))
     comparison = Comparison(file, directory, seen, settings, fleet.keys, FileUsers.parse(lines_of(router)))
     fleet = replace(
         fleet,
         hosts=await comparison.with_changes(fleet.hosts),
         cluster=await _cluster_at(asked, seen, file.shared),
-        settings=list(_overrides(file, settings)),
+        settings=overrides,
+        matching_settings=sorted(
+            (file.named & settings.keys()) - {SETTING, *(each.name for each in overrides)}
+        ),
         users=await comparison.users(fleet.hosts, earlier),
     )
 
@@ -232,7 +237,7 @@ def _overrides(file: ClusterFile, settings: Mapping[str, str]) -> Iterator[Chang
         # A setting may give only a part of a value.
         value = BY_ANY_NAME[name].kind.show(file.shared.from_cluster(name, settings[name]).value)
         if value != file.shared.show(name):
-            yield Change(name, value, file.shared.show(name) or "")
+            yield change_of(name, value, file.shared.show(name) or "")
 
 
 def _hidden_keys(file: ClusterFile, before: Config, settings: Mapping[str, str]) -> Iterator[str]:

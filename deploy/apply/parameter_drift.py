@@ -25,6 +25,7 @@ _RENAMES_CONFIG: Final = re.compile(rb"(?mi)^rename-commands? .*\b(config|grapev
 
 _LIMITS: Final = ("maxmemory", "tiering-max-bytes")
 _DEMANDS: Final = ("min-replicas-to-write", "write-quorum")
+_WITHOUT_DEMAND: Final = {"write-durability": "async", "stop-writes-on-bgsave-error": "no"}
 
 
 def can_reload(text: bytes) -> bool:
@@ -44,10 +45,19 @@ def parameter_changes(present: Mapping[str, str], wanted: Config, *, restarts: b
         before, after = present.get(name), wanted.show(name)
         if before is None or after is None or before == after or not (restarts or name in LIVE):
             continue
-        if BY_ANY_NAME[name].secret:
-            yield Change(name)
-        else:
-            yield Change(name, before, after, _tightens(name, before, after), _tightens(name, after, before))
+        yield change_of(name, before, after)
+
+
+def change_of(name: str, before: str, after: str) -> Change:
+    if BY_ANY_NAME[name].secret:
+        return Change(name)
+    return Change(name, before, after, _tightens(name, before, after), _relieves(name, before, after))
+
+
+def _relieves(name: str, before: str, after: str) -> bool:
+    if name == "min-replicas-max-lag":  # 0 ends the demand for replicas
+        return int(before) > 0 and not 0 < int(after) < int(before)
+    return _WITHOUT_DEMAND.get(name) == after or _tightens(name, after, before)
 
 
 def _tightens(name: str, before: str, after: str) -> bool:

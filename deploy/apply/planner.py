@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from deploy.apply.facts import GOSSIP_KEY, Cluster, Fleet, Goal, Source, Unit
+from deploy.apply.facts import GOSSIP_KEY, Change, Cluster, Fleet, Goal, Source, Unit
 from deploy.apply.steps import (
     Clear,
     DropFolder,
@@ -17,6 +17,7 @@ from deploy.apply.steps import (
     ForgetRouters,
     Provision,
     Relieve,
+    RelieveSettings,
     Reload,
     RemoveHost,
     RemoveNodes,
@@ -280,9 +281,9 @@ class _Planner:
         yield from self._reliefs()
 
         # No process may start with a password or a user that the cluster does not have yet.
-        users = [SetUsers(tuple(self._fleet.users))] if self._fleet.users else []
+        votes = list(self._votes(needs_health=not is_in_shape or bool(self._stale(*hosts))))
         installs = list(self._installs(*first))
-        yield from (*installs, *users) if cluster.no_majority else (*users, *installs)
+        yield from (*installs, *votes) if cluster.no_majority else (*votes, *installs)
 
         # The members may have to admit a new host first.
         grows_first = self._fleet.grows_first(self._goal.shape)
@@ -300,8 +301,19 @@ class _Planner:
         yield from () if reshapes_first else reshapes
 
         yield from self._reloads(first, needing_room=True) if grows_first else ()
-        if self._fleet.settings:  # last, or a member would fall back on the value of its old file
-            yield ResetSettings(tuple(self._fleet.settings))
+        yield from self._resets()  # last, or a member would fall back on the value of its old file
+
+    def _votes(self, *, needs_health: bool) -> Iterator[Step]:
+        if needs_health and (reliefs := tuple(each for each in self._fleet.settings if each.relieves)):
+            yield RelieveSettings(reliefs)
+        if self._fleet.users:
+            yield SetUsers(tuple(self._fleet.users))
+
+    def _resets(self) -> Iterator[Step]:
+        """A setting that matches the file may be the relief of an interrupted run."""
+        settings = (*self._fleet.settings, *map(Change, self._fleet.matching_settings))
+        if settings and self._goal.resets:
+            yield ResetSettings(settings)
 
     def _is_new(self, name: str) -> bool:
         return self._fleet.hosts[name].address not in self._member_hosts() and not self._stale(name)

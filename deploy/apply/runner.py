@@ -14,7 +14,7 @@ import trio
 from client.call import call_ok
 from client.errors import Failed, NotYet
 from client.inspection.node_view import NodeView, observe_all
-from client.settings import DECIDE_MS, reload_at, reset_in_cluster, set_at_process
+from client.settings import DECIDE_MS, reload_at, reset_in_cluster, set_at_process, set_in_cluster
 from client.slot_moves import Interrupted
 from client.topology import Address
 from deploy.apply.access import member_of
@@ -32,6 +32,7 @@ from deploy.apply.steps import (
     ForgetRouters,
     Provision,
     Relieve,
+    RelieveSettings,
     Reload,
     RemoveHost,
     RemoveNodes,
@@ -83,7 +84,7 @@ class Runner:
                 await self._provision(host)
             case Restart(addresses):
                 return await self._restart(addresses)
-            case Reload() | Relieve() | SetUsers() | ResetSettings():
+            case Reload() | Relieve() | RelieveSettings() | SetUsers() | ResetSettings():
                 await self._change_live(step)
 
             case RemoveHost(host):
@@ -161,7 +162,7 @@ class Runner:
             self.reporter.progress(f"waiting for {outside[0]} to join")
             await trio.sleep(POLL_S)
 
-    async def _change_live(self, step: Reload | Relieve | SetUsers | ResetSettings) -> None:
+    async def _change_live(self, step: Reload | Relieve | RelieveSettings | SetUsers | ResetSettings) -> None:
         match step:
             case Reload():
                 await self._reload(step)
@@ -173,6 +174,11 @@ class Runner:
                 address = await member_of(self.cluster)
                 for user in users:
                     await call_ok(address, "ACL", *user.command, timeout_ms=DECIDE_MS)
+
+            case RelieveSettings(settings):
+                members = await observe_all([await member_of(self.cluster)])
+                for line in await set_in_cluster(members, [(each.name, each.after) for each in settings]):
+                    self.reporter.note(line)
             case ResetSettings(settings):
                 members = await observe_all([await member_of(self.cluster)])
                 for line in await reset_in_cluster(members, [each.name for each in settings]):

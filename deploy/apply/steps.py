@@ -63,6 +63,16 @@ class Relieve:
 
 
 @dataclass(frozen=True, slots=True)
+class RelieveSettings:
+    """Settings get the file's values long before their reset, because the steps between may need health."""
+
+    changes: tuple[Change, ...]
+
+    def __str__(self) -> str:
+        return f"change the cluster's settings at once: {describe(self.changes)}"
+
+
+@dataclass(frozen=True, slots=True)
 class Restart:
     """Of those that are still stale by then."""
 
@@ -168,7 +178,7 @@ class StopSource:
 
 type Step = (
     Provision | SetUsers | Relieve | Reload | Restart | ResetSettings | RemoveHost | RemoveNodes
-    | ForgetRouters | Clear | DropFolder | Scale | Follow | Switch | StopSource | Start
+    | ForgetRouters | Clear | DropFolder | Scale | Follow | Switch | StopSource | Start | RelieveSettings
 )  # fmt: skip
 
 

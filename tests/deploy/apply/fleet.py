@@ -175,7 +175,15 @@ class World:
         settings = [] if self.setting in (None, wish.value) else [value_change(self.setting, wish.value)]
         users = list(user_changes([users_with(each).by_name for each in self.passwords()], wanted, earlier))
         kept = unsettled(earlier, wanted, members_match=not users)
-        return replace(fleet, cluster=cluster, settings=settings, users=users, earlier_users=kept)
+        matching = ["value"] * (self.setting == wish.value)
+        return replace(
+            fleet,
+            cluster=cluster,
+            settings=settings,
+            matching_settings=matching,
+            users=users,
+            earlier_users=kept,
+        )
 
     def _earlier_users(self):
         files = [each.files for at, each in self.installed.items() if at.host not in self.off]
@@ -227,13 +235,8 @@ class World:
                 yield from self._relieve(addresses, wish)
             case steps.Restart(addresses):
                 yield from self._restart(addresses, wish)
-            case steps.SetUsers((change,)):
-                assert self.has_majority()
-                self.stored_password = int(change.command[-1].removeprefix("#"))
-            case steps.ResetSettings():
-                values = {self.installed[at].loaded.value for at in self.members if self.answers(at)}
-                assert values == {wish.value}, "a member falls back on an old value"
-                self.setting = None
+            case steps.SetUsers() | steps.RelieveSettings() | steps.ResetSettings():
+                self._vote(step, wish)
             case steps.RemoveHost(host):
                 yield from self._remove({at for at in self.members if at.host == host}, wish)
             case steps.RemoveNodes(addresses):
@@ -255,6 +258,18 @@ class World:
             case _:
                 yield from self._take_over(step, wish)
         yield
+
+    def _vote(self, step, wish):
+        assert self.has_majority()
+        match step:
+            case steps.SetUsers((change,)):
+                self.stored_password = int(change.command[-1].removeprefix("#"))
+            case steps.RelieveSettings((change,)):
+                self.setting = int(change.after)
+            case steps.ResetSettings():
+                values = {self.installed[at].loaded.value for at in self.members if self.answers(at)}
+                assert values == {wish.value}, "a member falls back on an old value"
+                self.setting = None
 
     def _provision(self, host, wish):
         assert host not in self.off
@@ -329,7 +344,10 @@ class World:
         able = sorted(filter(self.answers, nodes))
         assert len(able) >= wish.shape.nodes, "the shape lacks nodes"
         if self.could_vote and wish.value != HARMFUL and all(map(self.answers, leaving)):
-            assert all(self.installed[at].loaded.value != HARMFUL for at in able), "it scales before it mends"
+            values = (
+                {self.installed[at].loaded.value for at in able} if self.setting is None else {self.setting}
+            )
+            assert HARMFUL not in values, "it scales before it mends"
 
         self.is_formed = True
         self.shape = None

@@ -62,6 +62,22 @@ def test_a_tighter_value_needs_room(before, after, needs_room):
     assert [each.needs_room for each in changes([before], [after])] == [needs_room]
 
 
+@pytest.mark.parametrize(
+    ("name", "strict", "lenient"),
+    [
+        ("maxmemory", "5mb", "0"),
+        ("min-replicas-to-write", "2", "0"),
+        ("min-replicas-max-lag", "1", "10"),
+        ("min-replicas-max-lag", "10", "0"),
+        ("write-durability", "quorum", "async"),
+        ("stop-writes-on-bgsave-error", "yes", "no"),
+    ],
+)
+def test_what_may_end_a_refusal_of_writes_relieves(name, strict, lenient):
+    lines = [f"{name} {strict}"], [f"{name} {lenient}"]
+    assert [each.relieves for each in (*changes(*lines), *changes(*lines[::-1]))] == [True, False]
+
+
 def compared(present, earlier, wanted):
     present, earlier, wanted = (
         FileUsers.parse(["requirepass a", *each]) for each in (present, earlier, wanted)

@@ -139,9 +139,9 @@ class Team:
         """Returns whether that has worked, through any number of interruptions."""
         world, rng, seen = self.world, self.rng, self.seen
         first = plan_for(world, wish, switches=switches)
-        seen.update(names(first))
         resets = any("--reset" in each for each in first.refusals)
         assert not resets or world.setting is not None or world.stored_password == OVERRIDE
+        seen.update(names(plan_for(world, wish, switches=switches, resets=resets)))
         while not (plan := run(world, wish, switches=switches, resets=resets, effects_max=rng.randrange(40))):
             seen["interrupted"] += 1
             if rng.random() < 0.5:
@@ -164,7 +164,7 @@ class Team:
             self.change_places()
         if world.shape and rng.random() < 0.1:
             world.setting, world.stored_password = rng.choice(
-                [(OVERRIDE, world.stored_password), (None, OVERRIDE)]
+                [(OVERRIDE, world.stored_password), (HARMFUL, world.stored_password), (None, OVERRIDE)]
             )
 
         wanted = edited(self.wish, rng)
@@ -195,7 +195,7 @@ def test_any_series_of_files_workstations_and_interruptions_ends_in_the_last_fil
             team, is_settled = Team(Random(seed), seen), False
             for _ in range(8):
                 is_settled = team.take_turn(is_settled=is_settled)
-    assert len(seen.keys() - {"StopSource"}) == 17, seen  # that one needs a fault inside the switch
+    assert len(seen.keys() - {"StopSource"}) == 18, seen  # that one needs a fault inside the switch
     assert seen["refused"] < 3 * len(seeds)
 
 
@@ -269,6 +269,18 @@ def test_what_overrides_the_file_is_reset_only_on_request(override, step):
     assert "add --reset" in run(world, wish).refusals[0]
     assert names(run(world, wish, resets=True)) == [step]
     assert_matches(world, wish)
+
+
+@pytest.mark.parametrize("effects_max", [0, math.inf])
+def test_a_setting_that_stops_writes_is_reset_while_a_machine_leaves(effects_max):
+    world, wish = made(wish_for(HOSTS[:4])), wish_for(HOSTS[:3], revision=1)
+    world.setting = HARMFUL
+    assert names(plan_for(world, wish, resets=True))[0] == "RelieveSettings"
+
+    run(world, wish, resets=True, effects_max=effects_max)
+    run(world, wish, resets=True)
+    assert_matches(world, wish)
+    assert world.setting is None
 
 
 def test_a_stored_password_is_no_override_if_apply_has_set_it():
