@@ -182,7 +182,8 @@ class Fleet:
 
     def grows_first(self, shape: Shape) -> bool:
         """Whether the changes that need room can wait for this shape. A restart would bring them along."""
-        present = self.cluster and self.cluster.shape
-        if not present or any(each.is_stale for host in self.hosts.values() for each in host.units):
+        if not self.cluster or any(each.is_stale for host in self.hosts.values() for each in host.units):
             return False
+        if (present := self.cluster.shape) is None:  # as after an interruption of the growth
+            return True
         return present != shape and present.shards <= shape.shards and present.replicas <= shape.replicas

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Final
 
 from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, Views
@@ -16,7 +17,10 @@ from deploy.operations.rebalancing import room_warning
 from deploy.operations.roles import planned_nodes
 from deploy.spec.hiding import RUNNING, hiding_changes
 from deploy.spec.settings import SharedSettings
+from gossip.slots import SLOT_COUNT
 from node.config.config import Config
+
+OVER_LIMIT: Final = 0.05  # a node that is merely full exceeds its limit by less
 
 
 async def harms_to_members(
@@ -33,15 +37,21 @@ async def harms_to_members(
     then = {**router.shown(), **settings, **named}
     values = {name: then[name] for name in RELEVANT}
     views = [each for each in seen.values() if isinstance(each, NodeView) and not each.removed]
-    shards = sum(bool(each.owned) for each in views)
 
-    share = min(1, shards / file.shape.shards) if grows_first else 1
-    spread = {
-        each.address: replace(each, keys=round(each.keys * share), data_bytes=round(each.data_bytes * share))
-        for each in views
-    }
+    spread = {each.address: _grown(each, file.shape.shards) if grows_first else each for each in views}
     found = await check_parameters(spread, values, replicas=file.shape.replicas)
     return [*found, *await _crowding(file, views, values)]
+
+
+def _grown(view: NodeView, shards: int) -> NodeView:
+    """A node as it is once it has given its surplus slots away."""
+    slots = sum(last - first + 1 for first, last in view.owned)
+    if not slots or 0 < view.data_bytes_max < view.data_bytes * (
+        1 - OVER_LIMIT
+    ):  # a new policy evicts at once
+        return view
+    share = min(1, SLOT_COUNT / shards / slots)
+    return replace(view, keys=round(view.keys * share), data_bytes=round(view.data_bytes * share))
 
 
 async def _crowding(file: ClusterFile, views: Sequence[NodeView], values: Mapping[str, str]) -> list[Finding]:

@@ -69,6 +69,13 @@ def test_a_lower_limit_counts_with_the_shards_that_come_before_it(seen, tmp_path
     assert any(each.destroys for each in harms) != grows_first
 
 
+def test_more_shards_come_too_late_for_a_node_above_its_limit(seen, tmp_path):
+    file = described(tmp_path, 'maxmemory = "3mb"\nmaxmemory-policy = "allkeys-lru"', shards=4)
+    over = {at: replace(each, data_bytes_max=3 << 20) for at, each in seen.items()}
+    harms = trio.run(partial(harms_to_members, file, file.shared, over, {}, grows_first=True))
+    assert any(each.destroys for each in harms)
+
+
 @pytest.mark.parametrize(
     ("parameters", "is_stopped", "harm"),
     [

@@ -4,6 +4,7 @@ import math
 from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
+from itertools import count
 from random import Random
 
 import pytest
@@ -44,9 +45,9 @@ def run(world, wish, *, switches=False, resets=False, effects_max=math.inf):
         world.begin(wish, fleet)
 
     effects = (effect for step in plan.steps for effect in world.effects(step, wish))
-    for count, _ in enumerate(effects):
+    for number, _ in enumerate(effects):
         world.check()
-        if count >= effects_max:
+        if number >= effects_max:
             return None
 
     if any(isinstance(each, Scale) and each.forms for each in plan.steps):
@@ -237,6 +238,15 @@ def test_one_host_restarts_before_the_others_get_their_files():
 def test_a_value_that_needs_room_waits_for_more_shards(value, last):
     world = made(wish_for(HOSTS[:3], value=1))
     assert names(plan_for(world, wish_for(HOSTS[:3], shards=2, value=value)))[-2:] == last
+
+
+def test_it_still_waits_after_an_interruption_of_the_growth():
+    world, wish = made(wish_for(HOSTS[:3], value=1)), wish_for(HOSTS[:3], shards=2, value=2)
+    for effects_max in count():
+        run(world, wish, effects_max=effects_max)
+        if world.shape is None:
+            break
+    assert names(plan_for(world, wish)) == ["Scale", "Reload"]
 
 
 def test_machines_that_came_with_a_harmful_value_can_leave_with_it():
