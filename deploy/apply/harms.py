@@ -12,6 +12,9 @@ from client.units import size
 from deploy.advice.parameter_checks import RELEVANT, check_parameters
 from deploy.advice.room import NodeSize
 from deploy.apply.cluster_file import ClusterFile
+from deploy.apply.facts import Cluster
+from deploy.backups.hand_over import stranded_backups
+from deploy.following.way_back import check_outside_replicas
 from deploy.local.reshaping import foresee
 from deploy.operations.rebalancing import room_warning
 from deploy.operations.roles import planned_nodes
@@ -69,6 +72,23 @@ async def _crowding(file: ClusterFile, views: Sequence[NodeView], values: Mappin
 
     warning = await room_warning(*foresee(nodes, file.shape), then)
     return [Finding(warning.removeprefix("warning: "), destroys=True)] if warning else []
+
+
+async def harms_by_leaving(file: ClusterFile, cluster: Cluster, seen: Views) -> list[Finding]:
+    """What the loss of dead nodes and the move of slots would do, in the words of the steps that do it."""
+    hosts = {each.address.host for each in file.members}
+    staying = {each.address for each in file.members}
+    down: dict[str, list[str]] = {}  # by removal: one for each lost host, and one for the surplus nodes
+    for at, each in cluster.members.items():
+        is_leaving = at.host not in hosts or (each.kind == "node" and at not in staying)
+        if is_leaving and each.kind != "router" and not each.answers:
+            down.setdefault("" if at.host in hosts else at.host, []).append(str(at))
+
+    views = [each for each in seen.values() if isinstance(each, NodeView) and not each.removed]
+    found = check_outside_replicas(seen, file.shape.shards)
+    for _, names in sorted(down.items()):
+        found += await stranded_backups(views, sorted(names))
+    return found
 
 
 def harms_by_files(before: Config, after: Config, *, is_stopped: bool) -> list[Finding]:

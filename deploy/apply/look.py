@@ -20,7 +20,7 @@ from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.comparison import Comparison, keys_of, lines_of, users_of
 from deploy.apply.earlier_users import read_earlier_users
 from deploy.apply.facts import Change, Cluster, Fleet, Host, Process, Source, Unit
-from deploy.apply.harms import harms_by_files, harms_to_members
+from deploy.apply.harms import harms_by_files, harms_by_leaving, harms_to_members
 from deploy.apply.host_files import HostFolder, is_node, port_of
 from deploy.apply.installations import DOWN, NOT_RUNNING
 from deploy.apply.parameter_drift import change_of
@@ -98,12 +98,13 @@ async def _with_members(
     """Adds the cluster, and how its members differ from the file. `earlier`: see `user_changes`."""
     _, seen = await discover(asked.address)
     settings = await settings_at(asked.address)
+    cluster = await _cluster_at(asked, seen, file.shared)
     overrides = list(_overrides(file, settings))
     comparison = Comparison(file, directory, seen, settings, fleet.keys, FileUsers.parse(lines_of(router)))
     fleet = replace(
         fleet,
         hosts=await comparison.with_changes(fleet.hosts),
-        cluster=await _cluster_at(asked, seen, file.shared),
+        cluster=cluster,
         settings=overrides,
         matching_settings=sorted(
             (file.named & settings.keys()) - {SETTING, *(each.name for each in overrides)}
@@ -113,6 +114,7 @@ async def _with_members(
 
     grows_first = fleet.grows_first(file.shape)
     harms = await harms_to_members(file, router, seen, settings, grows_first=grows_first)
+    harms += await harms_by_leaving(file, cluster, seen)
     lockouts = [f"{each}. Then no run could take that back" for each in harms if each.blocks]
     return replace(fleet, obstacles=[*fleet.obstacles, *comparison.obstacles, *lockouts], harms=harms)
 

@@ -233,7 +233,7 @@ class Apply:
         routers = (each for each in file.members if each.host in file.layout.zones and each.index == 0)
         cluster = replace(access.side(), seeds=tuple(each.address for each in routers))
         source = await self._source(file.directory, access)
-        runner = Runner(file, cluster, source, fleet.cluster, reporter, stop)
+        runner = Runner(file, cluster, source, fleet.cluster, fleet.harms, reporter, stop)
 
         with cluster.entered():
             for number, step in enumerate(plan.steps, start=1):

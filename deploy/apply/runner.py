@@ -13,6 +13,7 @@ import trio
 
 from client.call import call_ok
 from client.errors import Failed, NotYet
+from client.inspection.finding import Finding
 from client.inspection.node_view import NodeView, observe_all
 from client.settings import DECIDE_MS, reload_at, reset_in_cluster, set_at_process, set_in_cluster
 from client.slot_moves import Interrupted
@@ -66,12 +67,18 @@ _PARAMETER_OF: Final = {GOSSIP_KEYS: "gossip-key-file", CERTIFICATES: "tls-cert-
 
 @dataclass(frozen=True, slots=True)
 class Runner:
-    """`cluster`: its seeds are the routers of the file's machines. `found`: as the plan has seen it."""
+    """
+    Attributes:
+        cluster: its seeds are the routers of the file's machines.
+        found: as the plan has seen it.
+        agreed: the harms that the user has accepted with the plan. No step asks about them again.
+    """
 
     file: ClusterFile
     cluster: Side
     source: Side | None
     found: Cluster | None
+    agreed: Collection[Finding]
     reporter: InteractiveReporter
     stop: trio.Event
 
@@ -103,8 +110,9 @@ class Runner:
             case Scale(shape):
                 address = await member_of(self.cluster)
                 return await want(
-                    address, shape.shards, shape.replicas, self.reporter, self.stop, dry_run=False
-                )
+                    address, shape.shards, shape.replicas, self.reporter, self.stop, dry_run=False,
+                    agreed=self.agreed,
+                )  # fmt: skip
 
             case Follow():
                 return await self._follow("start", FollowOptions(no_wait=True)) or await self._await_copy()
@@ -225,7 +233,7 @@ class Runner:
         shape = self.file.shape
         return await remove(
             await member_of(self.cluster), name, self.reporter, self.stop, shards=shape.shards,
-            replicas=shape.replicas, dry_run=False, nodes=nodes,
+            replicas=shape.replicas, dry_run=False, nodes=nodes, agreed=self.agreed,
         )  # fmt: skip
 
     async def _forget_routers(self) -> None:

@@ -57,12 +57,14 @@ async def remove(
     replicas: int | None,
     dry_run: bool,
     nodes: Collection[Address] = (),
+    agreed: Collection[Finding] = (),
 ) -> int:
     """Returns 0 when the machine is removed, and 1 if the user declines.
 
     Args:
         shards, replicas: the shape afterwards; None keeps the current number.
         nodes: remove only these. `machine` is then their name in messages.
+        agreed: see `is_accepted`.
     Raises:
         Failed, ShapeError, NoAnswer: the cluster cannot do without the machine, or a step has failed.
         Interrupted: `stop` was set.
@@ -73,7 +75,7 @@ async def remove(
         before.shards if shards is None else shards, before.replicas if replicas is None else replicas
     )
     removal = _Removal(machine, found, _member_to_ask(found), before, after, reporter, stop)
-    if not await removal.propose():
+    if not await removal.propose(agreed):
         return 1
     if not dry_run:
         await removal.carry_out()
@@ -104,7 +106,7 @@ class _Removal:
     def _nodes_left(self) -> int:
         return sum(each.role != "router" for each in self.found.elsewhere)
 
-    async def propose(self) -> bool:
+    async def propose(self, agreed: Collection[Finding]) -> bool:
         """Shows the plan and its harm. Returns whether the user accepts it. Raises Failed if nodes lack."""
         found, after = self.found, self.after
         has_copies = any(each.owned or each.primary_id for each in found.here)
@@ -135,7 +137,7 @@ class _Removal:
             )
         if found.has_all_routers:
             findings.append(Finding("no router is left to serve clients"))
-        return await is_accepted(self.reporter, findings, self.stop, has_warned=bool(warning))
+        return await is_accepted(self.reporter, findings, self.stop, has_warned=bool(warning), agreed=agreed)
 
     async def _room_warning(self) -> str:
         leaving = {each.id for each in self.found.here}

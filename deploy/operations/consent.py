@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -15,13 +15,20 @@ if TYPE_CHECKING:
 
 
 async def is_accepted(
-    reporter: InteractiveReporter, findings: Sequence[Finding], stop: trio.Event, *, has_warned: bool = False
+    reporter: InteractiveReporter,
+    findings: Sequence[Finding],
+    stop: trio.Event,
+    *,
+    has_warned: bool = False,
+    agreed: Collection[Finding] = (),
 ) -> bool:
     """`InteractiveReporter.accepts` for a command that handles Ctrl-C by `stop`, which then means no.
 
     Args:
         has_warned: the command has warned that the data may not fit, so it asks even without `findings`.
+        agreed: what the user has accepted already, with the plan of a larger command.
     """
+    findings = [each for each in findings if each not in agreed]
     if not findings and not has_warned:
         return True
     for each in findings:

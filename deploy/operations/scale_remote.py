@@ -6,7 +6,7 @@ any slots get their first roles from scale_first.py.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -55,8 +55,13 @@ async def want(
     stop: trio.Event,
     *,
     dry_run: bool,
+    agreed: Collection[Finding] = (),
 ) -> int:
-    """Returns 0 when the cluster has that shape. None keeps a number. Raises Failed or Interrupted."""
+    """Returns 0 when the cluster has that shape. None keeps a number. Raises Failed or Interrupted.
+
+    Args:
+        agreed: see `is_accepted`.
+    """
     joined = [await _first_view(address, reporter)]
     if joined[0].cluster and not joined[0].ranges:
         if shards is None:
@@ -87,7 +92,7 @@ async def want(
         for line in dead:
             reporter.note(f"{line.address} is down, so it does not count")
         findings = await check_shape(views, shape)
-        if not await is_accepted(reporter, findings, stop, has_warned=bool(warning)):
+        if not await is_accepted(reporter, findings, stop, has_warned=bool(warning), agreed=agreed):
             return 1
         if dry_run:
             if shape == there:  # else the roles are not known yet

@@ -5,6 +5,7 @@ import os
 import shutil
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -14,6 +15,8 @@ from client.errors import Failed
 from client.inspection.node_view import observe
 from client.ports import free_port
 from client.topology import Address
+from deploy.apply.facts import Cluster, Process
+from deploy.apply.harms import harms_by_leaving
 from deploy.backups import kept_backups
 from deploy.backups.backup_files import find_source
 from deploy.backups.hand_over import hand_over_backups, stranded_backups
@@ -79,14 +82,21 @@ async def test_remove_asks_about_the_backups_of_a_dead_node_but_not_of_a_router(
     script = PlainScreen()
     script.asks = True
 
-    async def goes_on(view, dead, lost):
+    async def goes_on(view, dead, lost, agreed=()):
         found, shape = Survey([], [view], dead, lost, []), Shape(1, 0)
-        return await _Removal("old", found, view, shape, shape, script, trio.Event()).propose()
+        return await _Removal("old", found, view, shape, shape, script, trio.Event()).propose(agreed)
 
     for dead, lost in ((down, {}), ({}, down)):
         assert not await goes_on(staying, dead, lost)
         said = capsys.readouterr().err
         assert (f"cannot be restored: {NAME}" in said, "add --yes" in said) == (True, True), said
+
+    # The plan of `apply` has asked already, in the same words.
+    file = SimpleNamespace(members=[], shape=Shape(1, 0))
+    cluster = Cluster({down["b"]: Process("node", answers=False), addresses[0]: Process("node")}, None)
+    planned = await harms_by_leaving(file, cluster, {staying.address: staying})
+    assert [each.destroys for each in planned] == [True]
+    assert await goes_on(staying, down, {}, planned)
 
     assert await goes_on(replace(staying, info={**staying.info, ROUTERS_DOWN: f"b@{down['b']}"}), down, {})
     script.asks = False  # as with --yes
