@@ -223,7 +223,7 @@ class Runner:
         address = await member_of(self.cluster)
         return await restart_remote(
             address, (), self.reporter, self.stop, force=False, dry_run=False, only=only, own_ways=on_host,
-            may_mend=True,
+            then=self.file.shared.shown(),
         )  # fmt: skip
 
     async def _restart_on_host(self, router: Member) -> None:

@@ -96,10 +96,14 @@ async def finds_data_again(
 
 
 async def refuse_data_loss(
-    view: NodeView, views: Collection[NodeView], name: str, then: Mapping[str, str] | None = None
+    view: NodeView,
+    views: Collection[NodeView],
+    name: str,
+    then: Mapping[str, str] | None = None,
+    shutdown: Sequence[str] | None = None,
 ) -> None:
-    """Raises Failed unless the node's data outlives its restart. For `then` see `finds_data_again`."""
-    if is_last_copy(view, views) and not await finds_data_again(view.address, then):
+    """Raises Failed unless the node's data outlives its restart. See `finds_data_again` for the rest."""
+    if is_last_copy(view, views) and not await finds_data_again(view.address, then, shutdown):
         raise Failed(
             f"{name} has no replica that can take over and would not find its data on disk: add replicas"
             " (grapevine scale --replicas 1), or accept the loss with --force"

@@ -66,7 +66,7 @@ async def restart_remote(
     dry_run: bool,
     only: Collection[Address] | None = None,
     own_ways: Mapping[Address, Callable[[], Awaitable[None]]] | None = None,
-    may_mend: bool = False,
+    then: Mapping[str, str] | None = None,
 ) -> int:
     """Returns 0 when every process has restarted and the cluster is healthy.
 
@@ -76,9 +76,9 @@ async def restart_remote(
         force: also restart a node whose data would be lost.
         only: the members to restart, if not all.
         own_ways: for some members, what restarts them instead.
-        may_mend: the processes have new files, so the cluster need not be healthy before or after.
+        then: the nodes' parameters, if they have new files. The cluster then need not be healthy.
     """
-    borne = await _lasting_problems(address, reporter) if may_mend else Counter()
+    borne = await _lasting_problems(address, reporter) if then is not None else Counter()
     first, seen = await discover(address)
     if isinstance(first, str):
         raise Failed(explain_no_answer(address, first))
@@ -99,7 +99,7 @@ async def restart_remote(
             reporter.note(f"interrupted: {', '.join(sorted(map(str, waiting)))} have not restarted")
             return 130
         for each in () if force else sorted(waiting - of_apps):
-            await refuse_data_loss(views[each], views.values(), str(each))
+            await refuse_data_loss(views[each], views.values(), str(each), then, ())
         order = sorted(waiting - of_apps, key=lambda at: (ORDER.index(views[at].role), at))
         order += sorted(waiting & of_apps)
         if dry_run:
@@ -113,7 +113,7 @@ async def restart_remote(
             continue
 
         if borne:
-            await _refuse_last_copy(view, views)
+            await _refuse_last_copy(view, views, then)
         before = await own_parameters(view)
         reporter.progress(f"restarting {view.address}")
         if own_ways and at in own_ways:
@@ -159,11 +159,13 @@ async def _lasting_problems(address: Address, reporter: Reporter) -> Counter[Pro
     return Counter()
 
 
-async def _refuse_last_copy(view: NodeView, views: Mapping[Address, NodeView]) -> None:
+async def _refuse_last_copy(
+    view: NodeView, views: Mapping[Address, NodeView], then: Mapping[str, str] | None
+) -> None:
     """In an unhealthy cluster, a replica need not be able to take over, and a primary need not have data."""
     linked = (each for each in views.values() if each.role == "replica" and each.link_up)
     able = [each for each in linked if not majority_problem(each.info) and await is_in_sync(each)]
-    await refuse_data_loss(view, able, str(view.address))
+    await refuse_data_loss(view, able, str(view.address), then, ())
     if view.role == "replica" and view.keys and not is_led(view, views):
         raise Failed(f"{view.address} may have its shard's only copy, so it stays: see grapevine status")
 

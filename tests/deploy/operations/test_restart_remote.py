@@ -14,6 +14,7 @@ from client.topology import Address
 from deploy.cli import main
 from deploy.commands.plain_screen import PlainScreen
 from deploy.operations import restart_remote
+from node.config.config import Config
 from tests.cluster.local import running_cluster
 
 
@@ -56,7 +57,7 @@ def test_new_files_restart_a_cluster_that_refuses_writes(tmp_path, monkeypatch, 
             os.kill(await trio.to_thread.run_sync(cluster.pid, port), signal.SIGTERM)
 
         ways = {Address("127.0.0.1", port): partial(end, port) for port in cluster.ports}
-        options = {"force": False, "dry_run": False, "only": ways, "own_ways": ways, "may_mend": True}
+        options = {"force": False, "dry_run": False, "only": ways, "own_ways": ways, "then": {}}
         restart = partial(
             restart_remote.restart_remote, min(ways), (), PlainScreen(), trio.Event(), **options
         )
@@ -67,3 +68,19 @@ def test_new_files_restart_a_cluster_that_refuses_writes(tmp_path, monkeypatch, 
         )
         with cluster.client() as client:
             assert client.get("kept") == b"1"
+
+
+@pytest.mark.long
+def test_a_last_copy_is_judged_by_the_files_that_it_restarts_with(tmp_path):
+    with running_cluster(tmp_path, shards=1, replicas=0, secured=False) as cluster:
+        address = Address("127.0.0.1", cluster.ports[0])
+
+        def restart(*lines):
+            options = {"force": False, "dry_run": True, "then": Config.load(None, lines=lines).shown()}
+            return trio.run(
+                partial(restart_remote.restart_remote, address, (), PlainScreen(), trio.Event(), **options)
+            )
+
+        assert restart("appendonly yes") == 0
+        with pytest.raises(Failed, match="would not find its data on disk"):
+            restart("appendonly yes", "appenddirname other")
