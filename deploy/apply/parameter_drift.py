@@ -9,7 +9,7 @@ from typing import Final
 from deploy.apply.facts import Change
 from deploy.machines.member_config import MANAGED
 from node.config.config import Config
-from node.config.redis_conf import BY_ANY_NAME, EVERY_PARAMETER
+from node.config.redis_conf import EVERY_PARAMETER, UNPRINTED
 from node.config.service_parameters import LOCAL_PORT
 
 # The members' login changes as a whole, and a renamed command may be one that a reload needs.
@@ -49,7 +49,7 @@ def parameter_changes(present: Mapping[str, str], wanted: Config, *, restarts: b
 
 
 def change_of(name: str, before: str, after: str) -> Change:
-    if BY_ANY_NAME[name].secret:
+    if name in UNPRINTED:
         return Change(name)
     return Change(name, before, after, _tightens(name, before, after), _relieves(name, before, after))
 

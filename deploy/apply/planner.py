@@ -110,7 +110,9 @@ class _Planner:
 
     def _overrides(self) -> Iterator[str]:
         for each in self._fleet.settings:
-            line = f"the cluster's setting {each.name} {each.before!r} overrides {each.after!r} of the file"
+            wanted = "that" if each.before == each.after else repr(each.after)  # a secret has none
+            own = "" if each.before == each.after else f" {each.before!r}"
+            line = f"the cluster's setting {each.name}{own} overrides {wanted} of the file"
             if each.name == SETTING:  # a reset would hide keys
                 yield f"{line}: write it into the file, or move the keys with grapevine database"
             elif not self._goal.resets:

@@ -25,7 +25,7 @@ from deploy.local.access.certificates import is_foreign
 from deploy.machines.directory import GOSSIP_KEYS, OWN_NAMES
 from deploy.machines.layout import Layout
 from node.config.config_file import replace_file
-from node.config.redis_conf import BY_ANY_NAME
+from node.config.redis_conf import BY_ANY_NAME, UNPRINTED
 
 FORMAT: Final = 1
 APPLIED_FILE: Final = ".applied.json"
@@ -132,7 +132,7 @@ def file_differences(here: bytes, there: bytes) -> list[str]:
 
     def described(name: str) -> str:
         parameter = BY_ANY_NAME.get(name.lower())
-        if name in ("user", "source") or (parameter is not None and parameter.secret):
+        if name in ("user", "source") or (parameter is not None and parameter.name in UNPRINTED):
             return f"{name} differs"
         mine, applied = (json.dumps(each[name]) if name in each else "not set" for each in (ours, theirs))
         return f"{name}: {mine} here, {applied} on the hosts"

@@ -17,7 +17,7 @@ from client.inspection.member_health import ProblemKind, disk_failure
 from client.inspection.node_view import NodeView, observe_all
 from client.settings import as_dict
 from client.topology import Address, parse_info
-from node.config.redis_conf import BY_ANY_NAME, EFFECTIVE_PARAMETERS
+from node.config.redis_conf import EFFECTIVE_PARAMETERS, UNPRINTED
 
 POLL_S: Final = 0.2
 HEALTHY_S: Final = 60.0  # for the cluster to recover; loading and copying data do not count
@@ -160,7 +160,7 @@ def describe_changes(before: Mapping[str, str], after: Mapping[str, str]) -> str
     """Describes the parameters that a restart has changed, including any CONFIG SET that it has undone."""
     names = [each.name for each in EFFECTIVE_PARAMETERS if each.name in before and each.name in after]
     return "".join(
-        f"; {name} changed" if BY_ANY_NAME[name].secret else f"; {name} {before[name]!r} -> {after[name]!r}"
+        f"; {name} changed" if name in UNPRINTED else f"; {name} {before[name]!r} -> {after[name]!r}"
         for name in names
         if before[name] != after[name] and name != "masterauth"  # no member tells it
     )

@@ -409,6 +409,9 @@ EVERY_PARAMETER: Final = (
     *(each for group in (*MOOT, *IGNORED, *NOT_THERE) for each in group.parameters),
 )
 
+# No command prints their values: whoever knows the new name of a command can run it.
+UNPRINTED: Final = frozenset({"rename-commands", *(each.name for each in EVERY_PARAMETER if each.secret)})
+
 BY_ANY_NAME: Final[Mapping[str, Parameter]] = {
     name: parameter
     for parameter in EVERY_PARAMETER

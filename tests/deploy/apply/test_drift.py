@@ -5,9 +5,11 @@ import pytest
 from client.errors import Failed
 from deploy.apply.earlier_users import keep_earlier_users, read_earlier_users
 from deploy.apply.parameter_drift import parameter_changes, start_lines
+from deploy.apply.state import file_differences
 from deploy.apply.steps import describe
 from deploy.apply.user_drift import OLD_PASSWORD_MARK, FileUsers, user_changes
 from deploy.machines.directory import EARLIER_USERS_FILE
+from deploy.operations.rolling import describe_changes
 from node.acl.rules import password_digest
 from node.config.config import Config
 
@@ -45,6 +47,16 @@ def test_without_the_command_config_every_line_needs_a_restart():
 def test_a_change_names_both_values_but_no_secret():
     found = changes(["requirepass old", "timeout 5"], ["requirepass new", "tcp-backlog 600"], restarts=True)
     assert describe(found) == "requirepass; tcp-backlog '511' -> '600'; timeout '5' -> '0'"
+
+
+def test_the_new_name_of_a_command_is_a_secret():
+    before, after = "rename-commands flushall first", "rename-commands flushall second"
+    values = (Config.load(None, lines=[each]).shown() for each in (before, after))
+    files = (f'[parameters]\nrename-commands = "{each}"'.encode() for each in ("keys first", "keys second"))
+
+    assert describe(changes([before], [after], restarts=True)) == "rename-commands"
+    assert describe_changes(*values) == "; rename-commands changed"
+    assert file_differences(*files) == ["rename-commands differs"]
 
 
 @pytest.mark.parametrize(
