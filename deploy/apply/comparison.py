@@ -9,7 +9,8 @@ from pathlib import Path
 
 from client.call import Refused
 from client.errors import Failed
-from client.inspection.node_view import NodeView, Views, ask_each
+from client.inspection.discovery import BUSY_TIMEOUT_MS
+from client.inspection.node_view import NodeView, Views, ask_each, observe_all
 from client.resp import as_bytes
 from client.settings import check_at, configured_at, own_parameters, values_at
 from client.topology import Address
@@ -52,7 +53,17 @@ class Comparison:
         """The hosts, with what a reload or a restart would change at each of their processes."""
         units = {unit.address: unit for host in hosts.values() for unit in host.units}
         members = {each.own_address: each for each in self.file.members if each.address in units}
-        silent: list[str] = []
+
+        # The others may not list a process that runs, as behind a firewall. It must not pass for done.
+        running = (at for at, each in members.items() if _is_current(units[each.address]))
+        unlisted = await observe_all(
+            [at for at in running if not isinstance(self.seen.get(at), NodeView)], BUSY_TIMEOUT_MS
+        )
+        silent = [
+            f"cannot compare {at} with the file: {why}"
+            for at, why in unlisted.items()
+            if isinstance(why, str)
+        ]
 
         async def ask(view: NodeView) -> None:
             try:
@@ -63,7 +74,7 @@ class Comparison:
             except Failed as error:
                 silent.append(f"cannot compare {view.address} with the file: {error}")
 
-        await ask_each(self.seen, ask)
+        await ask_each({**self.seen, **unlisted}, ask)
         self.obstacles += sorted(silent)[:1]
         return {
             name: replace(host, units=[units[each.address] for each in host.units])
@@ -149,6 +160,11 @@ class Comparison:
         told = [present[at] for at in sorted(present)]
         told = told or [each.by_name for each in users_of(host.lines for host in hosts.values())]
         return list(user_changes(told, self.wanted_users, earlier))
+
+
+def _is_current(unit: Unit) -> bool:
+    """Whether it has answered, and neither restarts nor is cleared."""
+    return unit.runs and unit.answers and not (unit.is_stale or unit.is_removed)
 
 
 def users_of(files: Iterable[Sequence[str]]) -> Iterator[FileUsers]:

@@ -3,6 +3,7 @@
 import zipfile
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -13,8 +14,11 @@ from client.ports import free_port
 from client.topology import Address
 from deploy.apply import look
 from deploy.apply.cluster_file import read_cluster_file
+from deploy.apply.comparison import Comparison
 from deploy.apply.facts import Host, Unit
 from deploy.apply.harms import harms_by_files, harms_to_members
+from deploy.apply.user_drift import FileUsers
+from deploy.machines.layout import Member
 from node.version import GRAPEVINE_VERSION
 from tests.cluster.local import running_cluster
 
@@ -111,3 +115,19 @@ def test_a_firewall_that_rejects_is_not_taken_for_a_stopped_process(runs):
     unit = Unit("grapevine@7000.service", "node", Address("127.0.0.1", free_port()), runs)
     refused = trio.run(observe_all, [unit.address])
     assert bool([*look._locked_out({"one": Host("127.0.0.1", units=[unit])}, refused)]) == runs
+
+
+@pytest.mark.parametrize("answers", [True, False])
+def test_a_process_that_the_others_do_not_list_is_compared_too(seen, tmp_path, answers):
+    primary = next(at for at, each in seen.items() if each.owned)
+    member = Member("node", "one", primary if answers else Address("127.0.0.1", free_port()), "", 0)
+    path = tmp_path / "one/etc" / member.config_name
+    path.parent.mkdir(parents=True)
+    path.write_text("maxmemory 2gb\n")
+
+    file = SimpleNamespace(members=[member], named=frozenset())
+    comparison = Comparison(file, tmp_path, {}, {}, (), FileUsers.parse([]))
+    hosts = {"one": Host("127.0.0.1", units=[Unit(member.unit, "node", member.address)])}
+    (unit,) = trio.run(comparison.with_changes, hosts)["one"].units
+    assert ("maxmemory" in {each.name for each in unit.changes}) == answers
+    assert any("cannot compare" in each for each in comparison.obstacles) != answers
