@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from node.backups.manifest import MANIFEST
 from tests.machines.machine import STAND_IN
 from tests.machines.recipes import blocks
 from tests.support.waiting import wait_until
@@ -15,6 +16,7 @@ pytestmark = [pytest.mark.machines, pytest.mark.skipif(STAND_IN, reason="needs s
 APPLY = "grapevine apply cluster.toml"
 FOUR = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"]
 CLI = "redis-cli -h 10.0.0.1 -p 6378 --tls --cacert cluster/tls/ca.crt"
+STRANDED = "cannot be restored: automatic-"
 FILL = "for i = 1, 8000 do redis.call('SET', KEYS[1] .. i, string.rep(redis.sha1hex(i), 25), 'EX', 9999) end"
 
 
@@ -50,6 +52,11 @@ class Operator:
 
     def etc(self, number, name):
         return (self.hosts[number].root / "etc/grapevine" / name).read_text()
+
+    def has_part(self, number):
+        """Of a backup that is complete."""
+        backups = (self.hosts[number].root / "var/lib/private/grapevine").glob("*/backups/automatic-*")
+        return any((each / MANIFEST).exists() and any(each.glob("*.rdb")) for each in backups)
 
     def is_healthy(self):
         text = self.station.run("grapevine status --json", check=False, quiet=True)
@@ -165,3 +172,51 @@ def test_changes_disturb_little_and_can_be_taken_back(site):
     wait_until(operator.is_healthy, within_s=60)
     assert "nothing to do" in station.run(f"{APPLY} --dry-run")
     assert operator.cli("exists {a}8000 {b}8000") == "2"
+
+
+def edit_users_after_a_crash(operator):
+    """The cluster has stored the old users, and nobody can change them before the hosts get their files."""
+    station, old = operator.station, operator.password
+    assert operator.cli(f"acl setuser default '>{old}'") == operator.cli("acl setuser shop on") == "OK"
+    for host in FOUR:
+        station.run(f"ssh {host} \"systemctl stop 'grapevine*'\"", quiet=True)
+
+    station.describe(parameters={"user": []})
+    (station.home / "cluster/password").write_text("second\n")
+    assert "shop is deleted" in station.run(APPLY)
+    assert ("WRONGPASS" in operator.cli("set a 1", old), operator.cli("set a 1")) == (True, "OK")
+    assert not (station.home / "cluster/earlier-users.json").exists()
+
+
+def lose_a_part_of_a_backup(operator):
+    """Together with a setting that stops the writes."""
+    station = operator.station
+    wait_until(operator.is_healthy, within_s=60)
+    hour = time.gmtime().tm_hour
+    window = f"{hour:02}:00-{(hour + 2) % 24:02}:00"
+    station.run(f"grapevine config set snapshot-retention-limit=1 snapshot-window={window}")
+    wait_until(lambda: sum(map(operator.has_part, (1, 2, 3, 4))) == 2, within_s=90)
+    holder = next(filter(operator.has_part, (4, 3, 2)))
+    operator.hosts[holder].power_off()
+    wait_until(lambda: operator.cli("mset a 1") == operator.cli("mset b 1") == "OK", within_s=90)
+    station.run("grapevine config set min-replicas-to-write=2 --yes")
+
+    station.describe(
+        machines=[each for each in FOUR if each != operator.hosts[holder].address], shards=1, nodes=1
+    )
+    assert STRANDED in station.run(f"{APPLY} --reset --dry-run || [ $? = 3 ]")
+    assert "step 1" not in operator.refusal("--reset")
+    assert station.run(f"{APPLY} --reset --yes").count(STRANDED) == 1
+    assert operator.cli("set a 1") == "OK"
+
+
+def test_changes_after_a_crash_and_with_a_dead_machine(site):
+    station, hosts = site
+    operator = Operator(station, hosts)
+    parameters = {"user": ["shop on >secret ~* +@all"], "min-replicas-to-write": 0}
+    station.describe(machines=FOUR, shards=2, replicas=1, wheel="dist/*.whl", parameters=parameters)
+    station.run(APPLY)
+
+    edit_users_after_a_crash(operator)
+    lose_a_part_of_a_backup(operator)
+    assert "nothing to do" in station.run(f"{APPLY} --reset --dry-run")
