@@ -1,7 +1,13 @@
 """Decides whether a workstation's copy of a cluster's file and directory may change the cluster. No I/O.
 
-A run that applies other content begins the next generation. It notes that in its own directory first, then
-on the hosts, and only then takes a step. So an interrupted run leaves its workstation current or ahead.
+A run that applies other content begins the next generation:
+
+1. It reserves a number on a majority of the hosts, higher than any that they know.
+2. It notes the generation in its own directory, so that an interrupted run leaves that current or ahead.
+3. It stores the generation on a majority, and only then takes a step.
+
+Any two majorities share a host. So a later run has a higher number than whatever an interrupted one has left
+on a few hosts, even if it cannot reach those.
 """
 
 from __future__ import annotations
@@ -17,7 +23,7 @@ class Generation:
     """One applied state.
 
     Attributes:
-        cluster: drawn for the first generation, so that the numbers of two clusters are never compared.
+        cluster: chosen for the first generation, so that the numbers of two clusters are never compared.
         digest: of the file and the directory.
     """
 
@@ -34,7 +40,7 @@ class Standing(Enum):
 
 
 def newest(own: Generation | None, held: Collection[Generation]) -> Generation | None:
-    """The one that counts. Two have the same number if a host has missed a run, and then most hosts decide.
+    """The one that counts. Two have the same number only if hosts were replaced, and then most hosts decide.
 
     Args:
         held: one for each host that answers and has a state.
@@ -56,19 +62,20 @@ def standing(own: Generation | None, held: Collection[Generation], *, has_direct
     return Standing.CURRENT if own.digest == latest.digest or own.number > latest.number else Standing.OLDER
 
 
-def following(own: Generation | None, held: Collection[Generation], digest: str, drawn: str) -> Generation:
+def following(
+    own: Generation | None, held: Collection[Generation], reserved: int, digest: str, name: str
+) -> Generation:
     """The generation under which a current copy applies the content with this digest.
 
     Args:
-        drawn: a random name, in case this is the cluster's first.
+        reserved: the highest number that one of the hosts has reserved.
+        name: of the cluster, in case this is its first generation.
     """
-    latest = newest(own, held)
-    if latest is None:
-        return Generation(own.cluster, own.number, digest) if own else Generation(drawn, 1, digest)
-
-    # A copy that is ahead keeps its number. If each attempt raised it, it could overtake a colleague's run.
-    number = latest.number + (digest != latest.digest)
-    return Generation(latest.cluster, max(number, own.number if own else 0), digest)
+    known = [each for each in (newest(own, held), own) if each is not None]
+    last = max(known, key=lambda each: each.number, default=Generation(name, 0, ""))
+    if last.digest == digest and last.number >= reserved:
+        return last
+    return Generation(last.cluster, max(last.number, reserved) + 1, digest)
 
 
 def is_majority(locked: Collection[str], voting: Collection[str]) -> bool:

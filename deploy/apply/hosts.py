@@ -5,7 +5,6 @@ from __future__ import annotations
 import fcntl
 import getpass
 import os
-import secrets
 import socket
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +16,8 @@ from client.errors import Failed
 from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.generations import Generation, Standing, following, is_majority, newest, standing
 from deploy.apply.host_files import host_folders
-from deploy.apply.session import STATE_FILE, Session
+from deploy.apply.rotation import gossip_keys
+from deploy.apply.session import RESERVED_FILE, STATE_FILE, Session
 from deploy.apply.ssh import SSH_AT_ONCE, Ssh, Unreachable
 from deploy.apply.state import (
     CA_KEY,
@@ -48,6 +48,7 @@ class Hosts:
         self.sessions: dict[str, Session] = {}
         self.obstacles: dict[str, Failed] = {}
         self.states: dict[str, State] = {}
+        self._reserved: dict[str, int] = {}
 
     # --- reaching them -------------------------------------------------------------------------------
 
@@ -97,9 +98,16 @@ class Hosts:
 
     def read(self) -> None:
         contents: dict[str, bytes | None] = {}
-        self._on_each(
-            self.sessions, lambda host: contents.update({host: self.sessions[host].read(STATE_FILE)})
-        )
+
+        def read_at(host: str) -> None:
+            contents[host] = self.sessions[host].read(STATE_FILE)
+            if host in self.file.layout.hosts:  # another cluster may have a former host by now
+                number = self.sessions[host].read(RESERVED_FILE) or b"0"
+                if not number.strip().isdigit():
+                    raise Failed(f"{RESERVED_FILE} is damaged: delete it, and run this again")
+                self._reserved[host] = int(number)
+
+        self._on_each(self.sessions, read_at)
         self.states = {
             host: decode(content, f"{STATE_FILE} on {host}")
             for host, content in sorted(contents.items())
@@ -180,12 +188,13 @@ class Hosts:
         """Gives the file and its directory to the hosts that lack them. Fails if the lock is lost."""
         self.require_majority()
         state, layout = self._next_state(), self.file.layout
+        self._reserve(state.generation.number)
         if (own := last_applied(self.file.directory)) is None or own.generation != state.generation:
             note_applied(self.file.directory, state)
 
         def store(host: str) -> None:
             if self.states.get(host) != (part := state.part_for(host, layout)):
-                self.sessions[host].store(encode(part))
+                self.sessions[host].store(STATE_FILE, encode(part))
                 self.states[host] = part
 
         # The machines come first: a host that tells of a generation proves that it can be fetched.
@@ -197,11 +206,21 @@ class Hosts:
         self.require_majority()
         self.erase(self.sessions.keys() - layout.hosts)
 
+    def _reserve(self, number: int) -> None:
+        def reserve_at(host: str) -> None:
+            if self._reserved[host] < number:
+                self.sessions[host].store(RESERVED_FILE, b"%d\n" % number)
+                self._reserved[host] = number
+
+        self._on_each(self.sessions.keys() & self._reserved, reserve_at)
+        self.require_majority()
+
     def _next_state(self) -> State:
         directory, latest = self.file.directory, self.latest()
         files = shared_files(directory)
         digest = digest_of(self.file.text, files)
-        generation = following(*self._generations(), digest, secrets.token_hex(8))
+        name = gossip_keys(directory).ids[0]  # all copies of a directory of 0.13 choose the same
+        generation = following(*self._generations(), max(self._reserved.values()), digest, name)
 
         keys = generated_keys(directory, files)
         if latest is not None and CA_KEY in latest.keys:  # its machines may have been off during a fetch

@@ -18,6 +18,7 @@ from deploy.apply.ssh import SSH_FAILED, Ssh, Unreachable
 from deploy.local.spawn import describe_exit
 
 STATE_FILE: Final = "/var/lib/grapevine-apply/state.json"
+RESERVED_FILE: Final = "/var/lib/grapevine-apply/reserved"  # a generation's number
 BEAT_S: Final = 5
 CLOSE_S: Final = 5
 _SCRIPT: Final = Path(__file__).with_suffix(".sh")
@@ -62,8 +63,9 @@ class Session:
         exists, content = self._ask(f"read {path}")
         return content if exists else None
 
-    def store(self, state: bytes) -> None:
-        self._ask(f"store {len(state)}", state)
+    def store(self, path: str, content: bytes) -> None:
+        """`path`: STATE_FILE or RESERVED_FILE."""
+        self._ask(f"store {len(content)} {path}", content)
 
     def erase(self) -> None:
         self._ask("erase")

@@ -18,12 +18,12 @@ while read -r -t 30 request argument; do
             exec 8>>$lock
             if flock -w 2 8; then echo "$argument" >$lock && answer yes; else answer no $lock; fi
             ;;
-        store)
+        store) # SIZE PATH
             mkdir -p $folder
-            timeout 60 head -c "$argument" >$folder/new
-            [ "$(stat -c %s $folder/new)" = "$argument" ]
+            timeout 60 head -c "${argument%% *}" >$folder/new
+            [ "$(stat -c %s $folder/new)" = "${argument%% *}" ]
             sync $folder/new
-            mv $folder/new $folder/state.json
+            mv $folder/new "${argument#* }"
             sync $folder $folder/..
             answer yes
             ;;

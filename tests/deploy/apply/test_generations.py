@@ -36,9 +36,16 @@ def test_a_workstation_without_a_directory_fetches_one_if_there_is_one():
 
 
 def test_only_other_content_begins_a_generation():
-    assert following(None, [], "a", "c") == FIRST
-    assert following(FIRST, [FIRST], "a", "unused") == FIRST
-    assert following(FIRST, [FIRST], "b", "unused") == SECOND
+    assert following(None, [], 0, "a", "c") == FIRST
+    assert following(FIRST, [FIRST], 1, "a", "unused") == FIRST
+    assert following(FIRST, [FIRST], 1, "b", "unused") == SECOND
+    assert following(SECOND, [FIRST], 2, "b", "unused") == SECOND
+
+
+def test_a_run_outbids_an_interrupted_one_whose_state_it_cannot_see():
+    for digest in ("a", "z"):
+        later = following(FIRST, [FIRST, FIRST], SECOND.number, digest, "unused")
+        assert standing(SECOND, [SECOND, later]) is Standing.OLDER
 
 
 def test_only_the_voting_hosts_make_a_majority():
@@ -49,26 +56,34 @@ def test_only_the_voting_hosts_make_a_majority():
 
 @pytest.mark.parametrize("seed", range(50))
 def test_no_run_undoes_a_change_that_its_workstation_has_not_seen(seed):
-    """A copy is the set of its edits. A run reaches two or three hosts, and may end before it tells them."""
+    """A copy is the set of its edits. A run reaches two or three hosts, and may end before any write."""
     random = Random(seed)
-    hosts = dict.fromkeys(range(3), FIRST)
+    hosts, reserved = dict.fromkeys(range(3), FIRST), dict.fromkeys(range(3), FIRST.number)
     contents = {FIRST.digest: frozenset()}
     stations = dict.fromkeys(range(3), FIRST)
     applied = frozenset()
 
-    for edit in range(60):
-        station, reached = random.randrange(3), random.sample(range(3), random.choice((2, 3)))
+    for edit in range(200):
+        station, reached = random.randrange(3), random.sample(range(3), random.choice((2, 2, 3)))
         own, held = stations[station], [hosts[each] for each in reached]
         if standing(own, held) is Standing.OLDER:
             stations[station] = newest(own, held)
             continue
 
         contents[str(edit)] = contents[own.digest] | {edit}
-        stations[station] = following(own, held, str(edit), "unused")
-        written = reached[: random.choice((0, 3, 3))]
-        hosts |= dict.fromkeys(written, stations[station])
-        if written:
-            assert applied <= contents[str(edit)]
-            applied = contents[str(edit)]
+        digest = random.choice((own.digest, str(edit)))
+        generation = following(own, held, max(reserved[each] for each in reached), digest, "unused")
+        writes = [
+            *((reserved, each, generation.number) for each in reached),
+            (stations, station, generation),
+            *((hosts, each, generation) for each in reached),
+        ]
+        done = random.choice((len(writes), random.randrange(len(writes))))
+        for place, key, value in writes[:done]:
+            place[key] = value
+
+        if done == len(writes):
+            assert applied <= contents[digest]
+            applied = contents[digest]
         assert standing(stations[station], [hosts[each] for each in reached]) is Standing.CURRENT
     assert applied
