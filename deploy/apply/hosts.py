@@ -248,7 +248,7 @@ class Hosts:
 def reached(file: ClusterFile, *, locks: bool) -> Iterator[Hosts]:
     """Yields the hosts with their states. Raises Failed if another run is at work."""
     hosts = Hosts(file)
-    with _alone(file.path):
+    with _alone(file.directory):
         try:
             hosts.connect()
             if locks:
@@ -260,16 +260,18 @@ def reached(file: ClusterFile, *, locks: bool) -> Iterator[Hosts]:
 
 
 @contextmanager
-def _alone(path: Path) -> Iterator[None]:
-    """Keeps a second run out of the directory. The lock is on the file's folder: editors replace a file."""
-    descriptor = os.open(path.parent, os.O_RDONLY)
+def _alone(directory: Path) -> Iterator[None]:
+    """Keeps a second run out of the directory, also one that locks no host."""
+    if not directory.exists():
+        yield
+        return
+
+    descriptor = os.open(directory, os.O_RDONLY)
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise Failed(
-                f"another grapevine apply is at work in the folder of {path}: wait for its end"
-            ) from None
+            raise Failed(f"another run is at work in {directory}: wait for its end") from None
         yield
     finally:
         os.close(descriptor)
