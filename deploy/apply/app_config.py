@@ -7,6 +7,7 @@ from collections.abc import Container
 from pathlib import Path
 from typing import Final
 
+from deploy.apply.state import without_keys
 from deploy.installed import INSTALLED
 from deploy.local.access.tls_lines import check_lines
 from deploy.machines.member_config import APP_CONFIG
@@ -37,7 +38,10 @@ def app_files(redis_conf: Path, taken: Container[int]) -> dict[str, bytes]:
 
     lines = config.lines(config.given - {*_COPIES, "tls-ca-cert-dir"})
     lines += [f"{name} {INSTALLED}/{_COPIES[name]}" for name in contents]
-    files = {_COPIES[name]: content for name, content in contents.items()}
+    files = {
+        _COPIES[name]: content if name == "tls-key-file" else without_keys(content)
+        for name, content in contents.items()
+    }
     return files | {APP_CONFIG: "".join(f"{line}\n" for line in lines).encode(errors="surrogateescape")}
 
 

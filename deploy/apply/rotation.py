@@ -53,7 +53,7 @@ class Rotation:
         if last is None:
             raise PlanError("--rotate: there is no cluster yet, and a new one gets new secrets")
 
-        check_secrets(directory)
+        check_secrets(directory, needs_ca_key=False)
         if self.secret == PASSWORD:
             self._add_password(directory, last)
         elif not _stage(directory):

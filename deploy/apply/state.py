@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -21,8 +22,9 @@ import msgspec
 
 from client.errors import Failed
 from deploy.apply.generations import Generation
-from deploy.local.access.certificates import is_foreign
-from deploy.machines.directory import GOSSIP_KEYS, OWN_NAMES
+from deploy.local.access.certificates import is_generated, read_certificates
+from deploy.local.access.own_certificate import fits_key
+from deploy.machines.directory import ENVIRONMENT_FILE, GOSSIP_KEYS, OWN_NAMES
 from deploy.machines.layout import Layout
 from node.config.config_file import replace_file
 from node.config.redis_conf import BY_ANY_NAME, UNPRINTED
@@ -32,6 +34,7 @@ APPLIED_FILE: Final = ".applied.json"
 FETCHED_WHEEL: Final = ".wheel"
 CA_KEY: Final = "tls/ca.key"
 KEY_NAMES: Final = {"ca.crt": "ca.key", "node.crt": "node.key", "app.pem": "app.key"}  # by certificate
+_PRIVATE_KEY: Final = re.compile(rb"-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----.*?-----END [^\n]*\n?", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +101,21 @@ def shared_files(directory: Path) -> dict[str, bytes]:
     for units in sorted(directory.glob("*/units"), key=lambda each: each.stat().st_mtime_ns):
         etc = sorted(each for each in units.parent.glob("etc/*") if each.suffix not in (".key", ".new"))
         paths += [*etc, units.with_name("address"), units.with_name("wheel"), units]
-    return {str(each.relative_to(directory)): each.read_bytes() for each in paths if each.is_file()}
+    contents = {str(each.relative_to(directory)): _public_part(each) for each in paths if each.is_file()}
+    return {name: content for name, content in contents.items() if content is not None}
+
+
+def _public_part(path: Path) -> bytes | None:
+    """None for a private key under another name, such as node.key.old."""
+    content = path.read_bytes()
+    if path.name == ENVIRONMENT_FILE or (public := without_keys(content)) == content:
+        return content
+    return public if b"CERTIFICATE-----" in public else None
+
+
+def without_keys(pem: bytes) -> bytes:
+    """One file may have both a certificate and its private key."""
+    return _PRIVATE_KEY.sub(b"", pem)
 
 
 def certificates_in(files: Mapping[str, bytes]) -> Iterator[tuple[str, str]]:
@@ -112,7 +129,8 @@ def generated_keys(directory: Path, files: Mapping[str, bytes]) -> dict[str, byt
     return {
         key: (directory / key).read_bytes()
         for certificate, key in certificates_in(files)
-        if (directory / key).exists() and not is_foreign(directory / certificate)
+        for first in read_certificates(directory / certificate)[:1]
+        if is_generated(first) and fits_key(first, directory / key)
     }
 
 

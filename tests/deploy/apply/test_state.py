@@ -7,8 +7,11 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from client.errors import Failed
+from deploy.apply.access import access_in
 from deploy.apply.cluster_file import read_cluster_file
+from deploy.apply.facts import PASSWORD
 from deploy.apply.generations import Generation
+from deploy.apply.rotation import Rotation
 from deploy.apply.state import (
     State,
     decode,
@@ -63,9 +66,26 @@ def test_the_key_of_the_users_own_ca_is_in_no_state():
     assert "tls/ca.key" not in written().keys
 
 
+def test_a_key_of_the_user_is_in_no_state_whatever_file_has_it():
+    certificate, key = (Path(each).read_bytes() for each in Authority(Path(), "public").vouch("shop"))
+    Path("both.pem").write_bytes(key + certificate)
+    Path("redis.conf").write_text(
+        "tls-port 6390\ntls-cert-file both.pem\ntls-key-file both.pem\ntls-auth-clients no\n"
+    )
+    written()
+    (PLACE / "10.0.0.3/etc/node.key.old").write_bytes(key)
+    (PLACE / "tls/ca.key").write_bytes(key)  # its certificate has yet to follow
+
+    state = written(app_config={"10.0.0.4": "redis.conf"})
+    assert [name for name, content in (state.files | state.keys).items() if key in content] == []
+    assert state.files["10.0.0.4/etc/app.pem"] == (PLACE / "10.0.0.4/etc/app.pem").read_bytes() == certificate
+    assert key in (PLACE / "10.0.0.4/etc/app.key").read_bytes()
+
+
 def test_without_the_key_of_the_ca_only_a_new_certificate_fails():
     written()
     (PLACE / "tls/ca.key").unlink()
+    Rotation(PASSWORD).begin(PLACE, access_in(PLACE).config)
     written(parameters={"hz": 5})
     with pytest.raises(OSError, match="a new certificate needs the CA"):
         written(tls_names=["cache.example"])
