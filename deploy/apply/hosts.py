@@ -142,9 +142,16 @@ class Hosts:
         return standing(*self._generations(), has_directory=bool(host_folders(self.file.directory)))
 
     def latest(self) -> State | None:
-        """The most complete copy of the newest state."""
-        generation = newest(*self._generations())
-        copies = (each for each in self.states.values() if each.generation == generation)
+        """The most complete copy of the newest state.
+
+        Only a machine's files count. They choose the wheel, which the next run installs as root everywhere.
+        """
+        generation, layout = newest(*self._generations()), self.file.layout
+        copies = (
+            each if host in layout.zones else each.part_for(host, layout)
+            for host, each in self.states.items()
+            if each.generation == generation
+        )
         return max(copies, key=lambda each: (len(each.keys), len(each.files)), default=None)
 
     def refuse_foreign(self) -> None:

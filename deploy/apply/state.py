@@ -34,6 +34,8 @@ APPLIED_FILE: Final = ".applied.json"
 FETCHED_WHEEL: Final = ".wheel"
 CA_KEY: Final = "tls/ca.key"
 KEY_NAMES: Final = {"ca.crt": "ca.key", "node.crt": "node.key", "app.pem": "app.key"}  # by certificate
+_SHARED_NAMES: Final = (*sorted(OWN_NAMES), "tls/ca.crt", f"tls/{GOSSIP_KEYS}")
+_OF_HOST: Final = re.compile(r"[^./\0][^/\0]*/(address|wheel|units|etc/(?!\.\.?\Z)[^/\0]+)")
 _PRIVATE_KEY: Final = re.compile(rb"-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----.*?-----END [^\n]*\n?", re.DOTALL)
 
 
@@ -75,9 +77,9 @@ def decode(content: bytes, where: str) -> State:
     except (msgspec.DecodeError, tomllib.TOMLDecodeError) as error:
         raise Failed(f"{where} is damaged ({error}): delete it, and run this again") from None
 
-    for path in map(PurePosixPath, (*state.files, *state.keys)):
-        if path.is_absolute() or ".." in path.parts:
-            raise Failed(f"{where} names {path}, which is outside of a cluster's directory: delete it")
+    for name in (*state.files, *state.keys):
+        if name not in (*_SHARED_NAMES, CA_KEY) and not _OF_HOST.fullmatch(name):
+            raise Failed(f"{where} names {name!r}, which is no file of a cluster's directory: delete it")
     return state
 
 
@@ -97,8 +99,8 @@ def note_applied(directory: Path, state: State) -> None:
 
 def shared_files(directory: Path) -> dict[str, bytes]:
     """What all workstations must have alike. The folders keep the order of their age, for `access_in`."""
-    paths = [directory / name for name in (*sorted(OWN_NAMES), "tls/ca.crt", f"tls/{GOSSIP_KEYS}")]
-    for units in sorted(directory.glob("*/units"), key=lambda each: each.stat().st_mtime_ns):
+    paths = [directory / name for name in _SHARED_NAMES]
+    for units in sorted(directory.glob("[!.]*/units"), key=lambda each: each.stat().st_mtime_ns):
         etc = sorted(each for each in units.parent.glob("etc/*") if each.suffix not in (".key", ".new"))
         paths += [*etc, units.with_name("address"), units.with_name("wheel"), units]
     contents = {str(each.relative_to(directory)): _public_part(each) for each in paths if each.is_file()}

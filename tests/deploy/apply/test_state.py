@@ -116,7 +116,9 @@ def test_a_state_that_cannot_be_used_is_never_taken_for_none():
     for content, reason in (
         (encode(state)[:-9], "is damaged"),
         (b'{"format": 2}', "newer Grapevine"),
-        (encode(replace(state, files={"../file": b""})), "outside of a cluster's directory"),
+        (encode(replace(state, files={"../file": b""})), "no file of a cluster's directory"),
+        (encode(replace(state, files={".git/config": b""})), "no file of a cluster's directory"),
+        (encode(replace(state, keys={"10.0.0.1/etc/..": b""})), "no file of a cluster's directory"),
     ):
         with pytest.raises(Failed, match=reason):
             decode(content, "the state")
