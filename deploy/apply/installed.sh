@@ -20,12 +20,15 @@ fi
 names() { grep -ls '^# Written by grapevine' /etc/grapevine/*.conf | sed -En 's|.*/((router-)?[0-9]+)\.conf|\1|p'; }
 unit_of() { case $1 in router-*) echo "grapevine-router@${1#router-}.service" ;; *) echo "grapevine@$1.service" ;; esac }
 
+# Only provision.sh writes these marks. The owner's installation may have such a name, as with a date at its end.
 # A process imports modules late, and the owner's own units may name an installation too.
 prune() {
     for home in /opt/grapevine-[0-9]*-????????; do
-        echo "$home" | grep -qE -- '-[0-9a-f]{8}$' && [ "$(readlink /opt/grapevine)" != "$home" ] || continue
+        [ -e "$home/installed" ] || [ -e "$home/unfinished" ] || continue
+        [ "$(readlink /opt/grapevine)" != "$home" ] || continue
         ! echo "$home/" | grep -qsrFf - /etc/systemd/system /proc/[0-9]*/cmdline /proc/[0-9]*/maps || continue
-        rm -f "$home/installed"
+        [ ! -e "$home/installed" ] || mv "$home/installed" "$home/unfinished"
+        find "$home" -mindepth 1 -maxdepth 1 ! -name unfinished -exec rm -rf {} +
         rm -rf "$home"
     done
 }
@@ -36,6 +39,7 @@ remove() {
         systemctl kill --signal KILL "$(unit_of "$name")" 2>/dev/null || : # it does not run
         sh "$0" clear "$(unit_of "$name")"
     done
+    sh "$0" clear # a host gets its secrets before its first process
 
     # The owner may run other servers from the same unit files.
     if ! find /etc/systemd/system -name 'grapevine@?*.service' -o -name 'grapevine-router@?*.service' | grep -q . &&
@@ -46,7 +50,9 @@ remove() {
         systemctl daemon-reload
     fi
     case $(readlink /opt/grapevine) in
-        /opt/grapevine-[0-9]*-????????) grep -qsrF /opt/grapevine/ /etc/systemd/system || rm /opt/grapevine ;;
+        /opt/grapevine-[0-9]*-????????)
+            [ ! -e /opt/grapevine/installed ] || grep -qsrF /opt/grapevine/ /etc/systemd/system || rm /opt/grapevine
+            ;;
     esac
     prune
     for folder in /etc/systemd/system/grapevine*@.service.d /etc/grapevine /var/lib/grapevine /var/lib/private/grapevine; do
@@ -94,6 +100,9 @@ for name in $(names); do
         # With its old state, it could not come back after the cluster has forgotten it. systemctl clean would need D-Bus.
         rm -rf "/var/lib/grapevine/$name" "/var/lib/private/grapevine/$name"
         case $name in router-*) ;; *) names | grep -vxF "$name" | grep -qv router || rm -f /etc/grapevine/environment ;; esac
+        # On another host, app.conf may be the file of the owner's unit grapevine@app.
+        [ "$(grep -ls '^router-local-config ' /etc/grapevine/*.conf)" != "/etc/grapevine/$name.conf" ] ||
+            (cd /etc/grapevine && rm -f app.conf app.key app.pem app-ca.pem)
         rm -f "/etc/grapevine/$name.digest" "/etc/grapevine/$name.conf"
     fi
 done
@@ -106,5 +115,5 @@ if [ $# != 0 ] && [ -z "$(names)" ]; then
     cd /etc/grapevine
     if cmp -s node.crt .node.crt; then rm -f node.crt node.key; fi
     if cmp -s ca.crt .ca.crt; then rm ca.crt; fi
-    rm -f .node.crt .ca.crt app.conf app.key app.pem app-ca.pem gossip.keys
+    rm -f .node.crt .ca.crt gossip.keys
 fi

@@ -176,6 +176,7 @@ fi
 if [ -n "$wheel" ]; then
     if [ ! -e "$home/installed" ]; then
         "$python" -m venv --clear "$home" || fail "cannot create $home: the venv module of $python does not work"
+        touch "$home/unfinished" # installed.sh prunes only what has one of the two marks
         # The wheel names the versions that its release was tested with, so a host that comes later gets the same ones.
         "$python" -c 'import sys, zipfile; print(zipfile.Path(*sys.argv[1:]).read_text())' "$wheel" grapevine/constraints.txt >constraints.txt ||
             fail "$wheel does not name its libraries' versions: build it again with make wheel"
@@ -183,7 +184,7 @@ if [ -n "$wheel" ]; then
             fail "cannot install $wheel with $("$python" --version): the wheel must be built for that version," \
                 "and pip needs an index with the versions in the wheel's grapevine/constraints.txt"
         cp "$wheel" "$home/" # for a new workstation
-        touch "$home/installed"
+        mv "$home/unfinished" "$home/installed"
     fi
     # The link is for people. A directory in its place is somebody's own installation, such as a drop-in's.
     if [ -L /opt/grapevine ] || [ ! -e /opt/grapevine ]; then

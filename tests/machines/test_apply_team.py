@@ -91,6 +91,7 @@ def test_two_people_share_a_cluster_until_they_delete_it(site, tmp_path):
     station.describe(shards=1, replicas=1, wheel="dist/*.whl", parameters={"maxmemory": "100mb"})
     old = hosts[1].root / "opt/grapevine-0.13.0-0123abcd"
     old.mkdir()
+    (old / "installed").touch()
 
     with timed(figures, "create, with the same libraries", APPLY) as command:
         assert "members differ" not in station.run(command)
