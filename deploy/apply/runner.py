@@ -144,8 +144,9 @@ class Runner:
 
         self.reporter.progress("waiting until the cluster is healthy")
         started = [each.own_address for each in self.file.members if (each.host, each.unit) in step.units]
+        seen = await observe_all(each.own_address for each in self.file.members)  # a stop may have broken off
         try:
-            await wait_healthy(started)
+            await wait_healthy({*started, *(at for at, view in seen.items() if isinstance(view, NodeView))})
         except Unhealthy as error:  # the file may have the remedy
             self.reporter.warn(f"the cluster is not healthy yet: {error.troubles}")
 

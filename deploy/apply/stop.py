@@ -1,27 +1,23 @@
 """Stops the cluster of a file, so that the next `grapevine apply` finds every acknowledged write.
 
-1. The primaries hold writes back, until the end.
-2. Their replicas catch up. So it does not matter which copy comes back first.
-3. The primaries save. If one cannot, the stop is called off, and the cluster serves on.
-4. The routers and the replicas end, so that none is left to start an election.
-5. The primaries end.
+1. The cluster comes to rest, with all writes on disk and at the replicas (standstill.py).
+2. The routers and the replicas end, so that none is left to start an election.
+3. The primaries end.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import trio
 
-from client.call import Refused, call_ok
 from client.errors import Failed
 from client.inspection.discovery import BUSY_TIMEOUT_MS
 from client.inspection.node_view import NodeView, observe_all
-from client.settings import set_at_process
 from client.text import some
 from client.topology import Address
 from deploy.apply.access import access_in
@@ -30,16 +26,13 @@ from deploy.apply.host_files import host_folders, is_node, port_of
 from deploy.apply.hosts import Hosts, reached
 from deploy.apply.installations import NOT_RUNNING, on_hosts
 from deploy.apply.ssh import Unreachable, lines_after
-from deploy.local.stopping import AT_SIGTERM, fails_last_snapshot, finds_data_again
-from deploy.operations.rolling import POLL_S
+from deploy.apply.standstill import Standstill, object_to_stop
+from deploy.local.interrupts import until_interrupted
+from deploy.local.stopping import finds_data_again
 from node.config.config import Config
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
-
-PAUSE_MS: Final = 15_000  # it is renewed, so that writes go on soon after a command that was killed
-RENEW_S: Final = 2
-STALLED_S: Final = 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,8 +93,9 @@ class _Stop:
             f"{at} cannot be asked for its data: {view}" for at, view in seen.items() if isinstance(view, str)
         )
         self._object([*await self._left_out(), *silent])
-        primaries = [each for each in seen.values() if isinstance(each, NodeView) and each.owned]
-        forgetful = [each.address for each in primaries if not await self._keeps_data(nodes[each.address])]
+        views = [each for each in seen.values() if isinstance(each, NodeView)]
+        primaries = [each.address for each in views if each.owned]
+        forgetful = [each for each in primaries if not await self._keeps_data(nodes[each])]
         if forgetful:
             names = some([str(each) for each in forgetful])
             reporter.warn(f"{names} would not find the data again: set save or appendonly to keep it")
@@ -113,8 +107,13 @@ class _Stop:
         if forgetful and not self._force and not reporter.goes_on(destroys=True):
             return 1
 
-        await self._stop(installed, [each.address for each in primaries])
+        await self._mark_hosts()
+        standstill = Standstill(views, reporter, force=self._force)
+        status = await until_interrupted(partial(standstill.run, partial(self._stop, installed, primaries)))
         reporter.quiet()
+        if status:
+            reporter.note("interrupted: run the same command to go on")
+            return status
         reporter.note(
             f"stopped in {trio.current_time() - began_s:.1f} s. To start it: grapevine apply {path}"
         )
@@ -139,80 +138,34 @@ class _Stop:
         return objections
 
     def _object(self, objections: Sequence[str]) -> None:
-        if objections and not self._force:
-            raise Failed("\n".join([*objections, "nothing was stopped. To risk the data, add --force"]))
-        for each in objections:
-            self._reporter.warn(each)
+        object_to_stop(objections, self._reporter, force=self._force)
 
     async def _keeps_data(self, node: Installed) -> bool:
         """Its next process starts with the host's file."""
         conf = self._hosts.file.directory / node.host / f"etc/{node.address.port}.conf"
-        return await finds_data_again(node.address, Config.load(conf).shown() if conf.exists() else None)
+        then = Config.load(conf).shown() if conf.exists() else None
+        try:
+            return await finds_data_again(node.address, then)
+        except Failed as error:  # as when the file disables CONFIG
+            self._object([f"{node.address} does not tell whether it keeps its data: {error}"])
+            return True
 
-    async def _stop(self, installed: Sequence[Installed], primaries: Sequence[Address]) -> None:
-        nodes = [each.address for each in installed if each.runs and is_node(each.unit)]
-        async with self._holding_writes(primaries):
-            self._reporter.progress("waiting for the replicas")
-            self._object(await _catch_up(nodes, primaries))
-            self._reporter.progress("saving the data")
-            await self._save(primaries)
-
-            self._reporter.begin_changes()
-            for session in self._hosts.sessions.values():
-                await trio.to_thread.run_sync(session.mark_stop)
-            self._reporter.progress("stopping the routers and the replicas")
-            failures = await self._end([each for each in installed if each.address not in primaries])
-            self._reporter.progress("stopping the primaries")
-            failures += await self._end([each for each in installed if each.address in primaries])
-        if failures:
-            raise Failed("\n".join(failures))
-
-    @asynccontextmanager
-    async def _holding_writes(self, primaries: Sequence[Address]) -> AsyncIterator[None]:
-        async def pause(address: Address) -> None:
-            await call_ok(address, "CLIENT", "PAUSE", PAUSE_MS, "WRITE")
-
-        async def renew(address: Address) -> None:
-            while True:
-                await trio.sleep(RENEW_S)
-                with suppress(Refused):  # it has ended, or is busy and gets the next one in time
-                    await pause(address)
-
-        failure = None
-        async with trio.open_nursery() as nursery:
+    async def _mark_hosts(self) -> None:
+        """It precedes the snapshots, which the primaries then need not repeat as they end."""
+        for host, session in self._hosts.sessions.items():
             try:
-                for address in primaries:
-                    nursery.start_soon(renew, address)
-                    try:
-                        await pause(address)
-                    except Refused as error:
-                        self._object([str(error)])
-                yield
-            except Failed as error:  # the nursery would wrap it
-                failure = error
-            nursery.cancel_scope.cancel("the stop is over")
+                await trio.to_thread.run_sync(session.mark_stop)
+            except Failed as error:
+                raise Failed(f"{host}: {error}\nnothing was stopped") from None
 
-        if failure is not None:
-            for address in primaries:
-                with suppress(Refused):  # the pause ends by itself
-                    await call_ok(address, "CLIENT", "UNPAUSE")
-            raise failure
-
-    async def _save(self, primaries: Sequence[Address]) -> None:
-        """systemd would kill a primary that stays because it cannot save."""
-        unable: list[Address] = []
-
-        async def save(address: Address) -> None:
-            if await fails_last_snapshot(address):
-                unable.append(address)
-
-        async with trio.open_nursery() as nursery:
-            for address in primaries:
-                nursery.start_soon(save, address)
-
-        self._object([f"{each} cannot save its data: free space on its disk" for each in unable])
-        for address in unable:
-            await set_at_process(address, [(AT_SIGTERM, "force")])
+    async def _stop(self, installed: Sequence[Installed], primaries: Collection[Address]) -> None:
+        self._reporter.begin_changes()
+        self._reporter.progress("stopping the routers and the replicas")
+        failures = await self._end([each for each in installed if each.address not in primaries])
+        self._reporter.progress("stopping the primaries")
+        failures += await self._end([each for each in installed if each.address in primaries])
+        if failures:
+            raise Failed("\n".join([*failures, "the stop is not complete: run this again"]))
 
     async def _end(self, processes: Sequence[Installed]) -> list[str]:
         words: dict[str, list[str]] = {}
@@ -220,31 +173,3 @@ class _Stop:
             words.setdefault(each.host, ["stop"]).append(each.unit)
         _, failures = await on_hosts(self._hosts.file, words)
         return failures
-
-
-async def _catch_up(nodes: Collection[Address], primaries: Collection[Address]) -> list[str]:
-    """Waits until the running replicas have all writes of these primaries. Returns objections."""
-    views = [
-        each for each in (await observe_all(nodes, BUSY_TIMEOUT_MS)).values() if isinstance(each, NodeView)
-    ]
-    if {each.address for each in views if each.owned} != set(primaries):
-        return ["a shard has just changed its primary: run this again"]
-
-    ends = {each.id: each.offset for each in views if each.owned}
-    behind = {each.address: each for each in views if each.primary_id in ends}
-    deadline_s = trio.current_time() + STALLED_S
-    while behind := {at: each for at, each in behind.items() if _lags(each, ends)}:
-        if trio.current_time() > deadline_s:
-            break
-        await trio.sleep(POLL_S)
-        for at, view in (await observe_all(behind)).items():
-            if isinstance(view, NodeView):
-                if (view.offset, view.keys) != (behind[at].offset, behind[at].keys):
-                    deadline_s = trio.current_time() + STALLED_S
-                behind[at] = view
-    return [f"the replica {each} does not catch up: see grapevine status" for each in behind]
-
-
-def _lags(replica: NodeView, ends: Mapping[str, int]) -> bool:
-    end = ends.get(replica.primary_id)
-    return end is None or not replica.link_up or replica.offset < end

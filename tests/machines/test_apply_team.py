@@ -243,3 +243,54 @@ def check_deletion(station, hosts, figures):
         assert [path for place in places for path in each.root.glob(f"{place}/grapevine*")] == []
         assert not each.runs("bin/grapevine")
     assert not (station.home / "cluster").exists()
+
+
+def interrupt_stop(station, command, machine, number):
+    """Sends that signal as the machine's router is stopped. Returns the exit status and the output."""
+    link = machine.root / "etc/systemd/system/multi-user.target.wants/grapevine-router@6379.service"
+    with station._start(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        wait_until(lambda: process.poll() is not None or not link.is_symlink(), within_s=120)
+        process.send_signal(number)
+        text = process.stdout.read()
+    print(f"\n$ {command}\n{text}[{process.returncode}]", flush=True)
+    return process.returncode, text
+
+
+def test_an_interrupted_stop_of_several_shards_with_a_log_loses_no_write(site):
+    """The deletion then leaves what the owner of a host has put beside the cluster."""
+    station, hosts = site
+    machines, down = [hosts[number] for number in (1, 2, 3)], "grapevine down -f cluster.toml"
+    owned = [hosts[1].root / each for each in ("opt/grapevine-0.13.0-20261201/bin", "etc/grapevine/app.conf")]
+    for each in owned:
+        each.parent.mkdir()
+        each.touch()
+    station.describe(machines=[each.address for each in machines], shards=2, replicas=1, wheel="dist/*.whl")
+    station.describe(parameters={"appendonly": True})
+    station.run(APPLY)
+    (station.home / "writer.py").write_text(WRITER)
+    written = station.home / "written"
+
+    for number, then in ((signal.SIGINT, None), (signal.SIGKILL, down), (signal.SIGKILL, APPLY)):
+        station.run(f"{CLI} flushall")
+        with written.open("w") as output, station._start("python writer.py", stdout=output) as writer:
+            try:
+                wait_until(lambda: written.stat().st_size > 1000, within_s=60)
+                status, text = interrupt_stop(station, down, hosts[1], number)
+                assert (status, "the stop goes on" in text) == ((-number, False) if then else (0, True))
+                if then == down:
+                    station.run(down)
+                assert writer.wait(60) == 0
+            finally:
+                writer.kill()
+        assert any(each.runs("bin/grapevine") for each in machines) == (then == APPLY)
+
+        started = station.run(APPLY)
+        assert ("min-replicas-to-write '1' -> '0'" in started) == (then == APPLY)
+        assert "not healthy yet" not in started
+        last = int(written.read_text().split()[-1])
+        assert station.run(f"seq -f key:%.0f 0 {last} | ({CLI} exists $(cat))") == f"{last + 1}\n"
+
+    station.run(f"{down} --delete --yes")
+    assert [each.exists() for each in owned] == [True, True]
+    assert installations(hosts[2]) == []  # on the first, the unit for app.conf needs one
+    assert [each.name for each in (hosts[1].root / "etc/grapevine").iterdir()] == ["app.conf"]
