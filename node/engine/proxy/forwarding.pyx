@@ -278,6 +278,11 @@ cdef inline void _cork(Client client) noexcept:
         client.is_corked = True
 
 
+# Whether only the end of its turn has stopped the client's input, so that the next turn takes the rest.
+cdef inline bint _goes_on(Client client) noexcept:
+    return client.more and client.out.used_bytes - client.out_sent <= OUTPUT_PAUSE_BYTES
+
+
 cdef bint _awaits_node(Client client) except -1:
     if client.node_wait is not None:  # a blocking command may take any time
         return False
@@ -505,7 +510,7 @@ cdef class Client(Pipeline):
                 self._set_reading(False)
         elif self.read_paused:
             self._set_reading(True)
-        if self.is_corked and not _awaits_node(self):
+        if self.is_corked and not _awaits_node(self) and not _goes_on(self):
             self.is_corked = False
         return 0
 

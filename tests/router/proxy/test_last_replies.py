@@ -96,8 +96,10 @@ async def test_large_input_continues_only_the_pipeline_of_a_client_that_has_some
 
 
 @pytest.mark.parametrize(("before", "ahead"), [("PING", []), ("PING", ["GET t"]), ("WATCH s", [])])
-async def test_a_lost_transaction_is_not_answered_in_part(shards, before, ahead):
+@pytest.mark.parametrize("commands_per_turn", [1, 1000])
+async def test_a_lost_transaction_is_not_answered_in_part(shards, before, ahead, commands_per_turn):
     client = await shards.client("GET s", "GET t", before)
+    shards.router.pump.commands_per_turn = commands_per_turn
     shards.a.otherwise, shards.b.otherwise = HANG_UP, b":1\r\n"
 
     await client.send(*ahead, *LOST)
