@@ -34,6 +34,7 @@ LEFT_OUT = {
     " up--at-rest-encryption up--no-restart up--log-bytes-max up--restore",
     "it needs several machines (test_machine_routines.py)": "drain remove",
     "tests/machines/test_apply.py": "apply",
+    "tests/machines/test_apply_team.py": "down--delete",
     "tests/deploy/backups/test_missing_keys.py": "restore--missing-only restore--match",
     "it is --set from a file": "up--config restart--config",
     "it needs processes that no launcher has": "restart--exec rebalance--use-empty",

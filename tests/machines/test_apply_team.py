@@ -9,6 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from chaos.launching import AttachedProcess
 from tests.machines.machine import PYTHON_FOLDER, ROOT, STAND_IN
 from tests.machines.recipes import blocks
 from tests.support.waiting import wait_until
@@ -156,7 +157,7 @@ def check_colleague(station, figures):
 def check_lock(station, hosts):
     """The first run hangs at a host that is busy with a script. Then its workstation falls silent."""
     busy = ["flock", hosts[3].root / "run/grapevine-apply.lock", "sh", "-c", "echo; read -r line"]
-    with subprocess.Popen(busy, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as script:
+    with AttachedProcess(busy, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as script:
         script.stdout.readline()
         with station._start(APPLY, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as first:
             try:

@@ -5,13 +5,14 @@ import re
 import signal
 import socket
 from dataclasses import replace
+from functools import partial
 
 import pytest
 import trio
 from cryptography import x509
 
 from client.errors import Failed
-from client.login import Login
+from client.login import Login, log_in_as, present_login
 from client.ports import free_ports
 from client.topology import Address
 from deploy.cli import main
@@ -101,7 +102,8 @@ def test_scaling_gives_up_on_a_node_that_cannot_be_forgotten(tmp_path, capsys, m
 
 
 @pytest.mark.slow
-def test_autoscaling_deletes_no_part_of_a_backup(tmp_path, capsys):
+def test_autoscaling_deletes_no_part_of_a_backup(tmp_path, capsys, request):
+    request.addfinalizer(partial(log_in_as, present_login()))  # the keeper takes the cluster's login
     with running_cluster(tmp_path, shards=2, restart=False, secured=False) as cluster:
         staying, dead = (each.address for each in cluster.whole().primaries())
         trio.run(make_kept, [staying, dead], "monday")
