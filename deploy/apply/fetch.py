@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from client.errors import Failed
 from deploy.apply.cluster_file import WHEELS, ClusterFile, read_cluster_file, read_outline, version_of
@@ -18,6 +18,7 @@ from deploy.apply.hosts import Hosts, reached
 from deploy.apply.state import (
     CA_KEY,
     FETCHED_WHEEL,
+    SET_ASIDE,
     State,
     certificates_in,
     digest_of,
@@ -34,8 +35,6 @@ from node.config.config_file import replace_file
 
 if TYPE_CHECKING:
     from deploy.local.report import InteractiveReporter
-
-_SET_ASIDE: Final = ".mine"
 
 
 @contextmanager
@@ -111,7 +110,7 @@ def _whole(state: State | None) -> State:
 def _fetch_directory(hosts: Hosts, state: State, directory: Path, reporter: InteractiveReporter) -> None:
     """The generation is noted last, so that an interrupted fetch leaves an older copy."""
     if not host_folders(directory) and last_applied(directory) is None:
-        refuse_other_files(directory, {_SET_ASIDE, *(Path(name).parts[0] for name in state.files)})
+        refuse_other_files(directory, {SET_ASIDE, *(Path(name).parts[0] for name in state.files)})
     directory.mkdir(mode=0o700, exist_ok=True)
     directory.chmod(0o700)
     before = shared_files(directory)
@@ -142,7 +141,7 @@ def _is_superseded(directory: Path, files: Mapping[str, bytes], state: State) ->
 
 def _set_aside(directory: Path, files: Mapping[str, bytes]) -> Path:
     keys = (key for _, key in certificates_in(files) if (directory / key).exists())
-    kept = _unused(directory / _SET_ASIDE) / directory.name  # deeper than a host's folder
+    kept = _unused(directory / SET_ASIDE) / directory.name  # deeper than a host's folder
     _write(kept, {**files, **{key: (directory / key).read_bytes() for key in keys}})
     return kept
 

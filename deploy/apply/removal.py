@@ -17,7 +17,7 @@ from deploy.apply.cluster_file import read_outline
 from deploy.apply.host_files import host_folders, is_node
 from deploy.apply.hosts import Hosts, reached
 from deploy.apply.installations import on_hosts
-from deploy.apply.state import APPLIED_FILE, CA_KEY, FETCHED_WHEEL
+from deploy.apply.state import APPLIED_FILE, CA_KEY, FETCHED_WHEEL, SET_ASIDE
 from deploy.apply.stop import Installed, installed_on
 from deploy.local.access.certificates import is_foreign
 from deploy.local.access.tls_files import ca_file, tls_directory
@@ -89,6 +89,13 @@ def _losses(hosts: Hosts, installed: Sequence[Installed]) -> Iterator[str]:
     yield "    /var/lib/grapevine-apply, the unit files, and the installations in /opt that nothing else uses"
     if hosts.obstacles.keys().isdisjoint(host_folders(directory)):
         yield f"  in {directory}: the passwords, the generated keys and the hosts' folders"
+        for each in _copies_in(directory):
+            yield f"  {each}, which --fetch has set aside"
+
+
+def _copies_in(directory: Path) -> list[Path]:
+    """They have the cluster's secrets too."""
+    return sorted([*directory.glob(SET_ASIDE), *directory.glob(f"{SET_ASIDE}.[0-9]*")])
 
 
 def _clear_directory(directory: Path) -> None:
@@ -98,8 +105,8 @@ def _clear_directory(directory: Path) -> None:
     for folder in folders:
         (folder / "units").unlink()  # from here on it is no host's folder
         shutil.rmtree(folder)
-    if (directory / FETCHED_WHEEL).exists():
-        shutil.rmtree(directory / FETCHED_WHEEL)
+    for folder in (*directory.glob(FETCHED_WHEEL), *_copies_in(directory)):
+        shutil.rmtree(folder)
 
     names = (OWN_NAMES | {APPLIED_FILE}) - {ENVIRONMENT_FILE, ".gitignore"}
     for file in (*(directory / name for name in names), *authority, tls_directory(directory) / GOSSIP_KEYS):

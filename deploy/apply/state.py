@@ -32,6 +32,7 @@ from node.config.redis_conf import BY_ANY_NAME, UNPRINTED
 FORMAT: Final = 1
 APPLIED_FILE: Final = ".applied.json"
 FETCHED_WHEEL: Final = ".wheel"
+SET_ASIDE: Final = ".mine"  # what a fetch has replaced; later ones get a number
 CA_KEY: Final = "tls/ca.key"
 KEY_NAMES: Final = {"ca.crt": "ca.key", "node.crt": "node.key", "app.pem": "app.key"}  # by certificate
 _SHARED_NAMES: Final = (*sorted(OWN_NAMES), "tls/ca.crt", f"tls/{GOSSIP_KEYS}")

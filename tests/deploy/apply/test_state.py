@@ -10,7 +10,9 @@ from client.errors import Failed
 from deploy.apply.access import access_in
 from deploy.apply.cluster_file import read_cluster_file
 from deploy.apply.facts import PASSWORD
+from deploy.apply.fetch import _set_aside
 from deploy.apply.generations import Generation
+from deploy.apply.removal import _clear_directory
 from deploy.apply.rotation import Rotation
 from deploy.apply.state import (
     State,
@@ -100,6 +102,16 @@ def test_a_comment_begins_no_generation_and_a_secret_does():
     later = written()
     assert later.generation != state.generation
     assert directory_differences(state.files, later.files) == ["the directory differs in environment"]
+
+
+def test_a_deletion_leaves_no_secret_that_a_fetch_has_set_aside():
+    written()
+    copies = [_set_aside(PLACE, shared_files(PLACE)) for _ in range(2)]
+    assert all((each / "password").exists() for each in copies)
+
+    _clear_directory(PLACE)
+
+    assert not PLACE.exists()
 
 
 def test_a_difference_shows_no_password():
