@@ -278,6 +278,12 @@ cdef inline void _cork(Client client) noexcept:
         client.is_corked = True
 
 
+# A turn runs on to a near EXEC. Until that is taken, the reply to an earlier request would bring MULTI's along.
+cdef inline bint _ends_turn(Client client, int command_budget) noexcept:
+    cdef int overrun_commands_max = 1000
+    return command_budget <= 0 and (client.transaction is None or command_budget <= -overrun_commands_max)
+
+
 # Whether only the end of its turn has stopped the client's input, so that the next turn takes the rest.
 cdef inline bint _goes_on(Client client) noexcept:
     return client.more and client.out.used_bytes - client.out_sent <= OUTPUT_PAUSE_BYTES
@@ -487,7 +493,7 @@ cdef class Client(Pipeline):
                     consumed_bytes[0] += self._refuse_all(span_of(data + consumed_bytes[0], len_bytes - consumed_bytes[0]))
                 waits = True
                 break
-            if command_budget <= 0 or self.out.used_bytes - self.out_sent > OUTPUT_PAUSE_BYTES:
+            if _ends_turn(self, command_budget) or self.out.used_bytes - self.out_sent > OUTPUT_PAUSE_BYTES:
                 self.more = True
                 if self.engine.ticks_mark >= self.slice_end_ticks:
                     _report_subscription(self, span_of(data + consumed_bytes[0], len_bytes - consumed_bytes[0]))
@@ -502,7 +508,7 @@ cdef class Client(Pipeline):
             if command_budget & 15 == 0 and self.engine.tick_source != NULL:
                 self.engine.ticks_mark = self.engine.tick_source()  # forwarded commands are not timed
             if self.engine.ticks_mark >= self.slice_end_ticks:
-                command_budget = 0
+                command_budget = min(command_budget, 0)
         if waits:
             if self.blocked or self.in_waiting or (self.waits and self.wake_at == 0):
                 _report_subscription(self, span_of(data + consumed_bytes[0], len_bytes - consumed_bytes[0]))
