@@ -149,7 +149,9 @@ class World:
         """What a run writes before its first step."""
         self.could_vote = self.is_formed and self.has_majority()
         directory = self.directory
-        directory.generation = following(directory.generation, self._generations(wish), repr(wish), "name")
+        held = self._generations(wish)
+        reserved = max((each.number for each in held), default=0)  # test_generations.py interrupts this
+        directory.generation = following(directory.generation, held, reserved, repr(wish), "name")
         directory.earlier_users = fleet.earlier_users
         directory.last = wish
         directory.folders |= wish.layout.hosts.keys()

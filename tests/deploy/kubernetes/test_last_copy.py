@@ -328,12 +328,15 @@ async def test_the_snapshot_stays_until_the_shard_has_a_primary(
         each.touch()
     guard = await guard_of(world)
 
-    with trio.move_on_after(60):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(guard.run)
-            await wait_all_tasks_blocked()
-            assert all(each.exists() for each in files)
-            vars(world).update(later)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(guard.run)
+        while not guard._has_snapshot:  # the clock would jump while its threads look at the files
+            await trio.lowlevel.checkpoint()
+        await trio.sleep(1)
+        assert all(each.exists() for each in files)
+
+        vars(world).update(later)
+        nursery.cancel_scope.relative_deadline = 60
     assert [each.exists() for each in files] == [stays, stays]
 
 
