@@ -95,8 +95,10 @@ def test_three_machines(site):
     (station.home / "cluster/environment").write_bytes("AWS_REGION=here\r\n".encode("utf-8-sig"))
     before = station.run("ssh root@10.0.0.2 readlink /opt/grapevine").strip()
     with station.losing_no_write("10.0.0.1", "10.0.0.2", "10.0.0.3"):
-        # The plan names the change, and so does each restart.
-        assert station.run(APPLY).count(f"maxmemory '{1 << 30}' -> '{2 << 30}'") == 1 + 9
+        text, change = station.run(APPLY), f"maxmemory '{1 << 30}' -> '{2 << 30}'"
+    # The nodes take the value while they run, so only a router's restart names it.
+    assert f"1. set at once on 6 nodes: {change}" in text
+    assert text.count(f" restarted; {change}") == text.count(f":6379 restarted; {change}") == 3
     running = station.run("ssh root@10.0.0.2 ps -e -o args", quiet=True)
     assert (running.count(" /opt/grapevine-"), running.count(before)) == (3, 0), running
     pid = station.run("ssh root@10.0.0.2 systemctl show --value -p MainPID grapevine@7000").strip()
