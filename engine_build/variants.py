@@ -10,8 +10,11 @@ _ERRORS: Final = (
     "incompatible-pointer-types",
     "int-conversion",
 )
-# Clang counts a lost `const` among those errors, and Cython's temporaries lose some. GCC refuses this flag.
-CLANG_FLAGS: Final = ("-Wno-error=incompatible-pointer-types-discards-qualifiers",)
+CLANG_FLAGS: Final = (
+    # Clang counts a lost `const` among those errors, and Cython's temporaries lose some. GCC refuses this.
+    "-Wno-error=incompatible-pointer-types-discards-qualifiers",
+    "-Wno-unknown-attributes",  # it has no `optimize`
+)
 _EVERYWHERE: Final = (
     "-fno-strict-aliasing",
     "-fsigned-char",  # as on amd64, where the tests run; arm64 defaults to unsigned
@@ -20,6 +23,8 @@ _EVERYWHERE: Final = (
     *(f"-Werror={name}" for name in _ERRORS),
 )
 _SANITIZERS: Final = "-fsanitize=address,undefined"
+# A module's initialization runs once, and optimizing it would take a quarter of the compiler's time.
+_PLAIN_INITIALIZATION: Final = '-DCYTHON_SMALL_CODE=__attribute__((cold,optimize("O0")))'
 
 
 @dataclass(frozen=True)
@@ -53,7 +58,12 @@ class Variant:
 
 
 VARIANTS: Final = {
-    "release": Variant(("-O2", "-g0", "-Wno-all", "-fno-plt", "-DGRAPEVINE_PLAIN_MALLOC=0", *_EVERYWHERE)),
+    "release": Variant(
+        (
+            *("-O2", "-g0", "-Wno-all", "-fno-plt", _PLAIN_INITIALIZATION),
+            *("-DGRAPEVINE_PLAIN_MALLOC=0", *_EVERYWHERE),
+        )
+    ),
     "debug": Variant(("-O0", "-g", "-DGRAPEVINE_PLAIN_MALLOC=0", *_EVERYWHERE), checked=True),
     "sanitize": Variant(
         (
