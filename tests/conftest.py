@@ -36,7 +36,7 @@ pytest.register_assert_rewrite("tests.support")
 # A busy machine takes far longer for an example than a quiet one: time proves nothing, and a test that
 # fails for it is noise. What must be quick is counted, not timed.
 settings.register_profile("house", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-# `make test` gives one verdict for one commit. `make quick`, `make long` and plain pytest draw new examples.
+# `make test` gives one verdict for one commit. Every other run draws new examples.
 settings.register_profile(
     "repeatable",
     settings.get_profile("house"),

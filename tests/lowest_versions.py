@@ -1,4 +1,4 @@
-"""`make lowest`: runs nodes and clusters with the lowest version of each dependency that we declare.
+"""`make suite NAME=lowest`: runs nodes and clusters with the lowest declared version of each dependency.
 
 The packages go into build/lowest. Arguments replace the list of tests.
 """

@@ -1,4 +1,4 @@
-"""A node and a cluster from start to end, with every dependency in use. `make lowest` runs it too."""
+"""A node and a cluster from start to end, with every dependency in use. The suite `lowest` runs it too."""
 
 import subprocess
 import sys

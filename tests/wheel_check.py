@@ -1,4 +1,4 @@
-"""`make wheel-check`: builds the wheel into dist/, installs it, and runs a cluster and a drop-in with it."""
+"""The suite `wheel-check`: builds the wheel in dist/, installs it, and runs a cluster and a drop-in."""
 
 import json
 import os

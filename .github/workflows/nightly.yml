@@ -22,7 +22,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     env:
-      RUN_TARGET: ${{ inputs.parts && 'release-check' || 'nightly' }}
+      RUN_TARGET: ${{ inputs.parts && 'release-check' || 'suite NAME=nightly' }}
+      RUN_LOGS: build/${{ inputs.parts && 'release-check' || 'nightly' }}
       RUN_PARTS: ${{ inputs.parts }}
     # Debian 12 with git. Every step runs as root, and the tests may create namespaces and mounts.
     container:
@@ -46,21 +47,21 @@ jobs:
           restore-keys: engine-nightly-
       - run: .ci/install --nightly
         timeout-minutes: 20
-      - run: make "$RUN_TARGET" ARGS="$RUN_PARTS"
+      - run: make $RUN_TARGET ARGS="$RUN_PARTS"
         timeout-minutes: 210 # below the job's limit, so that a run that hangs leaves its logs
       - name: Put the summary on the run's page
         if: always()
         run: |
           {
             echo '~~~~'
-            cat "build/$RUN_TARGET/summary.txt" || echo 'The run ended without a summary.'
+            cat "$RUN_LOGS/summary.txt" || echo 'The run ended without a summary.'
             printf '\n~~~~\n'
           } >>"$GITHUB_STEP_SUMMARY"
       - if: always()
         uses: actions/upload-artifact@v7
         with:
           name: nightly-${{ github.run_attempt }}
-          path: build/${{ env.RUN_TARGET }}
+          path: ${{ env.RUN_LOGS }}
       # A saved cache never changes, but a new compiler or an interrupted build gives the same sources other modules.
       # So the key ends with a digest of the modules' names. Restoring takes the newest key that begins alike.
       - name: Name the build cache

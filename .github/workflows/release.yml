@@ -35,7 +35,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/tools # its compiler brings its own glibc, so the runner's does not decide the wheel's
       - name: Build the wheel, install it without a compiler, and take a cluster through a failover
-        run: make wheel-check
+        run: make suite NAME=wheel-check
       - uses: actions/upload-artifact@v7
         with:
           name: wheel-${{ runner.arch }}

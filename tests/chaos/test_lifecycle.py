@@ -1,4 +1,4 @@
-"""The lifecycle test's model and shrinking, and one short run. `make lifecycle` runs all events."""
+"""The lifecycle test's model and shrinking, and one short run. `make suite NAME=lifecycle` has all events."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""An operator's commands: the alphabet, and fixed sequences. `make operator` runs random ones."""
+"""An operator's commands: the alphabet, and fixed sequences. `make suite NAME=operator` runs random ones."""
 
 import subprocess
 from dataclasses import replace

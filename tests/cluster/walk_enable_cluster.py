@@ -1,6 +1,6 @@
 """`enable-cluster` meets every fault at every step, on a new group each time, while a client writes.
 
-`make interruptions` runs this file. Its name keeps it out of the other runs.
+`make suite NAME=interruptions` runs this file. Its name keeps it out of the other runs.
 """
 
 import subprocess

@@ -1,4 +1,4 @@
-"""What needs a browser runs only where it is asked for: make console."""
+"""What needs a browser runs only where it is asked for: make suite NAME=console."""
 
 from __future__ import annotations
 

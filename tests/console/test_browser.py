@@ -1,4 +1,4 @@
-"""The page in Debian's Chromium: `make console`.
+"""The page in Debian's Chromium: `make suite NAME=console`.
 
 It takes the manual's pictures, in build/console. After a change of the page, copy them to docs/console.
 """
@@ -26,7 +26,7 @@ from tests.support.teams import share
 from tests.support.tiering import fill, is_cold
 from tests.support.waiting import wait_until
 
-webdriver = pytest.importorskip("selenium.webdriver", reason="make console installs it")
+webdriver = pytest.importorskip("selenium.webdriver", reason="make suite NAME=console installs it")
 
 pytestmark = [pytest.mark.slow, pytest.mark.browser]
 

@@ -68,7 +68,7 @@ def test_every_flipped_bit_and_every_cut_is_noticed() -> None:
         (b"", "plain"),
         (bytes((SEALED,)), "seal"),
     ],
-    # Named here: what is sealed differs each time, and the workers of `make quick` compare names.
+    # Named here: what is sealed differs each time, and the workers of `make suite NAME=quick` compare names.
     ids=["another key", "from elsewhere", "a frame", "a meeting", "never sealed", "nothing", "one byte"],
 )
 def test_strangers_are_told_apart_by_reason(sealed: bytes, why: str) -> None:

@@ -1,6 +1,6 @@
 """The manager does what it has accepted: see sequences/machine.py.
 
-`make sequences` runs more of them, also against real groups (sequences/long_runs.py).
+`make suite NAME=sequences` runs more of them, also against real groups (sequences/long_runs.py).
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""`make mutants` tells killed from surviving mutants, keeps its time limit, and needs no git history."""
+"""The suite `mutants` tells killed from surviving mutants, keeps its time limit, and needs no git history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs `make release-check` and `make nightly`. See docs/internals/testing.md."""
+"""Runs `make release-check` and `make suite NAME=nightly`. See docs/internals/testing.md."""
 
 import argparse
 import secrets

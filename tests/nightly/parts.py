@@ -1,4 +1,4 @@
-"""The one list of steps, from which `make release-check` and `make nightly` each take theirs."""
+"""The one list of steps, from which `make release-check` and `make suite NAME=nightly` each take theirs."""
 
 import zlib
 from dataclasses import replace
@@ -19,6 +19,7 @@ from tests.nightly.steps import (
     Step,
     make,
     only,
+    suite,
 )
 
 RELEASE_SEED = 1
@@ -62,7 +63,9 @@ def _parts(seed: int) -> list[Part]:
         _failed_seeds(),
         *_tests_beyond_the_gate(),
         *_random_runs(seed),
-        _part("partitions", 15, Pytest("partitions", "partitions", "partitions", ("tests/partitions",))),
+        _part(
+            "partitions", 15, Pytest("partitions", suite("partitions"), "partitions", ("tests/partitions",))
+        ),
         # The core ends here.
         *_long_tests(),
         *_due_with(_DATA, _growth(seed)),
@@ -94,11 +97,11 @@ def _shares(step: Pytest, count: int, minutes: int) -> list[Part]:
 
 
 def _reach() -> Command:
-    """Only `make console` installs what every test file imports."""
+    """Only `make suite NAME=console` installs what every test file imports."""
     markers = " or ".join(["slow", "not slow", *ON_REQUEST])
     files = f"python_files=test_*.py {_API_SEQUENCES} {_ENABLE_CLUSTER}"
     options = ["--collect-only", "-qq", "--strict-skips", "-p", "tests.nightly.reach", "-o", files]
-    return Command("reach", make("console", *options, "-m", markers, "tests"), tests=ALL_TESTS)
+    return Command("reach", make(suite("console"), *options, "-m", markers, "tests"), tests=ALL_TESTS)
 
 
 def _failed_seeds() -> Part:
@@ -190,7 +193,7 @@ def _lifecycle_runs(seed: int) -> list[Step]:
     short = f"{GRAPEVINE} chaos lifecycle --seed {seed + 1} --shrink-minutes 0 --restarts 0"
     compressed = "--set debug-compression=yes --events failover,restart-snapshot,scale-out"
     return [
-        Command("lifecycle", make("lifecycle", *every_event.split()), Run.BOTH),
+        Command("lifecycle", make(suite("lifecycle"), *every_event.split()), Run.BOTH),
         Command("lifecycle-halts", f"{short} --set debug-halts=1 --events long-request:1", Run.BOTH),
         Command("lifecycle-compressed", f"{short} {compressed}", Run.BOTH),
     ]
@@ -199,7 +202,7 @@ def _lifecycle_runs(seed: int) -> list[Step]:
 def _searches_on_one_core(seed: int) -> list[Step]:
     def mutants(name: str, choice: str) -> Command:
         """It lists the survivors in the log, and fails only if mutmut does."""
-        line = make("mutants", f"--seed={seed}", choice, "--seconds=90")
+        line = make(suite("mutants"), f"--seed={seed}", choice, "--seconds=90")
         return Command(name, line, Run.NIGHTLY, is_repeatable=False)
 
     simulator = f"{GRAPEVINE} chaos sim --seed {seed} --scenario"
@@ -232,13 +235,13 @@ def _surroundings() -> list[Part]:
         Pytest(f"machines-{at}", "machines", "machines", ("tests/machines",), keyword=keyword, reads=_RECIPES)
         for at, keyword in enumerate(keywords, 1)
     ]
-    console = _part("console", 10, Pytest("console", "console", "browser", ("tests/console",)))
+    console = _part("console", 10, Pytest("console", suite("console"), "browser", ("tests/console",)))
     clients = _part(
         "clients",
         20,
         Pytest("postgresql", "long", "postgresql", ("tests/examples",)),
-        Pytest("aws-clients", "awsclients", "aws_clients", ("tests/manage/clients",)),
-        Pytest("api-sequences", "sequences", "", (_API_SEQUENCES,)),
+        Pytest("aws-clients", suite("awsclients"), "aws_clients", ("tests/manage/clients",)),
+        Pytest("api-sequences", suite("sequences"), "", (_API_SEQUENCES,)),
     )
 
     return [
@@ -276,9 +279,9 @@ def _other_systems() -> list[Part]:
     ]
     arm64 = Pytest("arm64", "arm64", "systems", ("tests/systems/test_arm64.py",))
     image = Pytest("image", "kubernetes", "kubernetes", ("tests/kubernetes/test_image.py",), reads=_RECIPES)
-    peers = Command("peer-versions", make("peerversions"), reads=("tests/peer_versions.py",))
-    lowest = Command("lowest", make("lowest"), reads=("tests/lowest_versions.py",))
-    wheel = Command("wheel-check", make("wheel-check"), reads=("tests/wheel_check.py",))
+    peers = Command("peer-versions", make(suite("peerversions")), reads=("tests/peer_versions.py",))
+    lowest = Command("lowest", make(suite("lowest")), reads=("tests/lowest_versions.py",))
+    wheel = Command("wheel-check", make(suite("wheel-check")), reads=("tests/wheel_check.py",))
 
     return [
         *_due_with(_BUILD, *debians, _part("python", 20, lowest, wheel)),
@@ -302,7 +305,7 @@ def _kubernetes() -> list[Part]:
 
 
 def _interruptions(seed: int) -> list[Part]:
-    """`make interruptions`, with a part for each operation and a step for each fault."""
+    """`make suite NAME=interruptions`, with a part for each operation and a step for each fault."""
     lifecycle = f"{GRAPEVINE} chaos lifecycle --seed {seed} --shrink-minutes 0 --events"
     groups: dict[str, list[Step]] = {operation: [] for operation in OPERATIONS}
     for at, walk in enumerate(WALKS):
@@ -324,5 +327,7 @@ def _searching_tests(seed: int) -> Part:
         30,
         Pytest("seeded", "long", "seeded and not long", runs=Run.NIGHTLY, seed=seed),
         Pytest("seeded-long", "long", "seeded and long", runs=Run.NIGHTLY, seed=seed, time_share=0.7),
-        Pytest("jitter", "jitter", calm, runs=Run.NIGHTLY, seed=seed, time_share=1, is_repeatable=False),
+        Pytest(
+            "jitter", suite("jitter"), calm, runs=Run.NIGHTLY, seed=seed, time_share=1, is_repeatable=False
+        ),
     )

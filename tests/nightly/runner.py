@@ -16,8 +16,8 @@ from tests.nightly.record import Record
 from tests.nightly.steps import FAILED_SEEDS, ROOT, Lane, Part, Step
 
 STOP_S = 30  # for a step to stop its servers after Ctrl-C
-# Make passes its own ARGS on to every make below it in these.
-_MAKE_VARIABLES = ("ARGS", "MAKEFLAGS", "MAKELEVEL", "MAKEOVERRIDES", "MFLAGS")
+# Make passes its own ARGS and NAME on to every make below it in these.
+_MAKE_VARIABLES = ("ARGS", "MAKEFLAGS", "MAKELEVEL", "MAKEOVERRIDES", "MFLAGS", "NAME")
 # The closing lines of pytest, the lifecycle test, the simulator and the mutants.
 _COUNTS = re.compile(
     r"^\d+ (?:failed|passed|skipped|xfailed|error).*?(?= in \d)|not reached within --time-limit \(\d+\)"

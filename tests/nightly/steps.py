@@ -29,6 +29,11 @@ _compiled = cache(Expression.compile)
 _SIMULATOR_REPLAY = re.compile(r"^  again: grapevine (.*)$", re.MULTILINE)
 
 
+def suite(name: str) -> str:
+    """The target that runs this suite of tests/suites.mk."""
+    return f"suite NAME={name}"
+
+
 def make(target: str, *arguments: str) -> str:
     """The shell command. The arguments pass through a shell, through make, and through make's shell."""
     value = shlex.join(arguments).replace("$", "$$")

@@ -30,6 +30,7 @@ from tests.nightly.steps import (
     Part,
     Pytest,
     new_test_files,
+    suite,
 )
 from tests.plugins.gate import BEYOND_THE_GATE
 from tests.support.waiting import until
@@ -94,7 +95,7 @@ def steps_of(parts):
 
 def test_each_test_has_one_step_in_the_release_check_and_each_seeded_one_at_night():
     def count(steps, markers):
-        plain = [step for step in steps if isinstance(step, Pytest) and step.target != "jitter"]
+        plain = [step for step in steps if isinstance(step, Pytest) and step.target != suite("jitter")]
         return sum(step.selects("tests/node/test_a.py::test", markers) for step in plain)
 
     left_out = re.search(r"^LONG := (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1]

@@ -1,4 +1,4 @@
-"""These tests take minutes and need root: they run with `make partitions` only."""
+"""These tests take minutes and need root: they run with `make suite NAME=partitions` only."""
 
 from collections import defaultdict
 

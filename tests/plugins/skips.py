@@ -14,7 +14,7 @@ UNAVOIDABLE = re.compile(
     "|".join(
         [
             r"(valkey-server-8|redis-server-5\.0|redis-server-6\.0) is not on PATH",  # no registry has them
-            r"make console installs it",  # browsers have a target of their own
+            r"make suite NAME=console installs it",  # browsers have a suite of their own
             r"the sanitizers?\b",
             r"pages are really larger",
             r"needs the interrupted address",

@@ -1,4 +1,4 @@
-"""The library of `make jitter` delays calls, and changes nothing else."""
+"""The library of `make suite NAME=jitter` delays calls, and changes nothing else."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""A handful of simulated clusters for `make quick`; test_sim_run.py has every scenario."""
+"""A handful of simulated clusters for `make suite NAME=quick`; test_sim_run.py has every scenario."""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""Real tools against a real manager that checks signatures (`make awsclients`). A missing tool is skipped.
+"""Real tools against a real manager that checks signatures.
+
+`make suite NAME=awsclients` runs them. A missing tool is skipped.
 
 The tools know AWS's addresses, so each test runs in a network namespace with only loopback. That needs root.
 Only the commands that download libraries run outside it.

@@ -1,4 +1,4 @@
-"""The sequences of `make sequences`. GRAPEVINE_EXAMPLES sets their number."""
+"""The sequences of `make suite NAME=sequences`. GRAPEVINE_EXAMPLES sets their number."""
 
 from hypothesis import Phase
 

@@ -1,6 +1,6 @@
 """The tables of a copy's states, against the facts that the events leave behind.
 
-`make mutants` does not change tables, so the last test plants those bugs itself.
+`make suite NAME=mutants` does not change tables, so the last test plants those bugs itself.
 """
 
 from typing import NamedTuple
