@@ -13,7 +13,7 @@ from typing import Final
 from gossip.settings_register import NAMESPACES_ROW, NO_PARAMETERS, NO_SETTINGS, Setting, Settings
 from gossip.topology import Topology
 from node.config.cluster_parameters import why_not_shared
-from node.config.config import Config, SetError
+from node.config.config import Config, HeldValue, SetError
 from node.config.redis_conf import BY_ANY_NAME
 
 log = logging.getLogger("grapevine.cluster")
@@ -22,11 +22,14 @@ _NOT_KNOWN: Final = "its version cannot take this parameter from the cluster"
 
 
 class AppliedSettings:
-    """Attributes:
-    decided: the settings that this member has last seen.
-    refused: the reason for each of them that it cannot apply. It tries again at the next decision.
-    on_namespaces: gets `Settings.namespaces` at each decision, and may raise ValueError.
-    has_ended: says by its name and revision that a setting counts as reset, although that is not decided yet.
+    """What one member has made of the cluster's settings.
+
+    Attributes:
+        decided: the settings that this member has last seen.
+        refused: the reason for each of them that it cannot apply. It tries again at the next decision.
+        on_namespaces: gets `Settings.namespaces` at each decision, and may raise ValueError.
+        has_ended: says by its name and revision that a setting counts as reset, although that is not decided
+            yet.
     """
 
     def __init__(self, config: Config) -> None:
@@ -40,10 +43,12 @@ class AppliedSettings:
     def follow(self, topology: Topology) -> bool:
         """Applies what has changed since the last call. Returns whether the cluster's settings have."""
         settings = topology.settings
+
         # A member that was removed keeps its guards and its log until it joins another cluster.
         has_no_cluster = not settings.revision and len(topology.members) == 1
         if settings is self.decided or has_no_cluster:
             return False
+
         self._apply(settings)
         return True
 
@@ -56,11 +61,14 @@ class AppliedSettings:
         for name in values:
             if name not in BY_ANY_NAME or why_not_shared(BY_ANY_NAME[name]):
                 raise SetError(name, _NOT_KNOWN)
+
         self._config.check({name: self._config.from_cluster(name, text) for name, text in values.items()})
 
     def _apply(self, settings: Settings) -> None:
         self.decided = settings
         self.refused = {}
+
+        # Only changed settings are applied, so a later CONFIG SET of another parameter stays in force.
         due: dict[str, Setting | None] = {}
         for name in sorted({*settings.by_name, *self._applied} - NO_PARAMETERS):
             setting = settings.by_name.get(name)
@@ -76,6 +84,8 @@ class AppliedSettings:
             commands: dict[int, dict[str, Setting | None]] = {}
             for name, setting in due.items():
                 commands.setdefault(setting.revision if setting else 0, {})[name] = setting
+
+            # One command may need a later one, so the rounds go on while any of them succeeds.
             waiting = [commands[revision] for revision in sorted(commands)]
             while len(left := [each for each in waiting if not self._take(each)]) < len(waiting):
                 waiting = left
@@ -96,6 +106,7 @@ class AppliedSettings:
             name: None if each is None or self.has_ended(name, each.revision) else each.value
             for name, each in due.items()
         }
+
         try:
             config.hold({name: config.from_cluster(name, value) for name, value in values.items()})
         except SetError as error:
@@ -110,13 +121,14 @@ class AppliedSettings:
             else:
                 self._applied[name] = setting
 
-            if (held := config.held(name)).value != (old := before[name]).value:
-                row = BY_ANY_NAME[name]
-                how = (
-                    "by the cluster's setting" if held.source == "cluster" else "without a cluster's setting"
-                )
-                now, then = (
-                    "(not shown)" if row.confidential else row.kind.show(each.value) for each in (held, old)
-                )
-                log.info("%s is %r %s; it was %r", name, now, how, then)
+            held = config.held(name)
+            if held.value != before[name].value:
+                _log_change(name, held, before[name])
         return True
+
+
+def _log_change(name: str, held: HeldValue, old: HeldValue) -> None:
+    row = BY_ANY_NAME[name]
+    how = "by the cluster's setting" if held.source == "cluster" else "without a cluster's setting"
+    now, then = ("(not shown)" if row.confidential else row.kind.show(each.value) for each in (held, old))
+    log.info("%s is %r %s; it was %r", name, now, how, then)

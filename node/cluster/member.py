@@ -50,12 +50,14 @@ class ClusterMember:
         self.service = service
         self.health = health
         self.background_jobs = background_jobs
+
         self.preferred_endpoint = "ip"
         self.awaits_name = False  # its host name may not lead clients to it yet
         self.meeting: Callable[[str], AbstractContextManager[object]] = nullcontext  # around a CLUSTER MEET
         self.myself_for: Callable[[Session], str] = lambda _: self.id  # whose view CLUSTER NODES shows
         self.tags: TagInvalidator | None = None
         self.on_handover: Callable[[], Awaitable[Reply]] | None = None  # of a router with a primary endpoint
+
         self._described: Topology | None = None  # the source of the next two
         self._about_routers: list[tuple[str, object]] = []
         self._about_nodes: list[tuple[str, object]] = []
@@ -113,7 +115,10 @@ class ClusterMember:
             fields += self._former_fields()
         if self.health.is_removed:
             fields.append(("grapevine_removed", 1))
-        if (wish := topology.wish) is not None and wish.spare and wish.asked is None:
+
+        # A removal that was killed leaves its members spare, and operators must be able to see that.
+        wish = topology.wish
+        if wish is not None and wish.spare and wish.asked is None:
             fields.append(("grapevine_leaving", ",".join(wish.spare)))
 
         fields.append(("grapevine_reaches_majority", int(self.health.reaches_majority)))
@@ -127,16 +132,21 @@ class ClusterMember:
         routers = [member for member in self.topology.members.values() if member.kind == "router"]
         there = [router for router in routers if router.usable]
         yield "grapevine_routers", ",".join(sorted(f"{each.host}:{each.port}" for each in there))
+
         if any(each.tls_port for each in there):
             named = sorted(f"{each.host}:{client_port(each, secure=True)}" for each in there)
             yield "grapevine_routers_tls", ",".join(named)
+
         down = sorted(f"{each.id}@{each.host}:{each.port}" for each in routers if each.status == "dead")
         yield "grapevine_routers_down", ",".join(down)
 
+        # A router on a host without a possible voter belongs to an application. Tools must know those,
+        # because they go on while such a host is off.
         servers = {
             each.host for each in self.topology.members.values() if each.may_vote and each.status != "left"
         }
-        if of_apps := [each for each in routers if each.host not in servers and each.status != "left"]:
+        of_apps = [each for each in routers if each.host not in servers and each.status != "left"]
+        if of_apps:
             for suffix, secure in (("", False), ("_tls", True)):
                 named = sorted(f"{each.host}:{client_port(each, secure=secure)}" for each in of_apps)
                 yield f"grapevine_app_routers{suffix}", ",".join(named)
@@ -149,6 +159,7 @@ class ClusterMember:
             yield "grapevine_members_lost", ",".join(named)
         if machines := self.lost_machines():
             yield "grapevine_lost_machines", ",".join(sorted(quote(name, safe=":") for name in machines))
+
         removed = [each.meta for each in members.all_gone() if each.status is MemberStatus.LEFT]
         removed += [each.meta for each in members.former.with_status(REMOVED)]
         if names := {name for each in removed for name in (each.host, each.machine) if name}:
@@ -158,29 +169,35 @@ class ClusterMember:
         """At a primary with slots: whether one machine or zone has all copies of its shard."""
         topology = self.topology
         shard = topology.shard_led_by(self.id)
-        if shard is not None and topology.ranges_of(shard.id):
-            nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
-            copies = [each for each in nodes if each.shard_id == shard.id or each.id == self.id]
-            domains = failure_domains([Place(each.machine, each.zone) for each in nodes])
-            shared = shared_domains([Place(each.machine, each.zone) for each in copies], domains)
-            yield "grapevine_copies_together", int(bool(shared))
+        if shard is None or not topology.ranges_of(shard.id):
+            return
+
+        nodes = [each for each in topology.members.values() if each.kind == "node" and each.usable]
+        copies = [each for each in nodes if each.shard_id == shard.id or each.id == self.id]
+
+        domains = failure_domains([Place(each.machine, each.zone) for each in nodes])
+        shared = shared_domains([Place(each.machine, each.zone) for each in copies], domains)
+        yield "grapevine_copies_together", int(bool(shared))
 
     def _voter_fields(self) -> Iterator[tuple[str, object]]:
         topology = self.topology
         yield "grapevine_voters", len(topology.voters)
         yield "grapevine_is_voter", int(self.id in topology.voters)
+
         voters = (topology.members.get(each) for each in topology.voters)
         down = [each for each in voters if each is not None and each.status != "alive"]
         yield "grapevine_voters_down", ",".join(sorted(f"{each.host}:{each.port}" for each in down))
         if any(each.tls_port for each in down):
             named = sorted(f"{each.host}:{client_port(each, secure=True)}" for each in down)
             yield "grapevine_voters_down_tls", ",".join(named)
+
         if topology.recovery is not None:
             name = "grapevine_replaced_at" if topology.replaced else "grapevine_recovered_at"
             yield name, topology.recovery.unix_ms // 1000
 
     def pongs_ms(self, member_ids: Iterable[str]) -> dict[str, int]:
         """When these members last answered us, in Unix ms. Members that never answered are omitted."""
+        # The service's clock is monotonic, and does not count from 1970.
         ahead_ms = time.time_ns() // 1_000_000 - self.service.now_ms()
         return {
             member_id: ahead_ms + answered_ms

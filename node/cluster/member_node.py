@@ -131,6 +131,7 @@ class ClusterNode(ClusterMember):
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Runs until cancelled. Reports `started` after it has acted on the first topology."""
         self.shard_role.observe()
+
         async with trio.open_nursery() as nursery:
             await nursery.start(self.background_jobs.run)
             await nursery.start(self.search_jobs.run)
@@ -147,8 +148,10 @@ class ClusterNode(ClusterMember):
     async def _keep_time(self) -> None:
         alarm = Alarm()
         self.shard_role.wake = alarm.ring
+
         while True:
-            await alarm.sleep(max(1, self.shard_role.tick(self.service.now_ms()) - self.service.now_ms()))
+            due_ms = self.shard_role.tick(self.service.now_ms())
+            await alarm.sleep(max(1, due_ms - self.service.now_ms()))
 
     @property
     def lease_moved(self) -> trio.Event:
@@ -156,6 +159,7 @@ class ClusterNode(ClusterMember):
         return self._lease_moved
 
     def _notify_lease(self) -> None:
+        # A trio event cannot be cleared, so the next change gets a new one.
         self._lease_moved.set()
         self._lease_moved = trio.Event()
 
@@ -180,10 +184,13 @@ class ClusterNode(ClusterMember):
             for first, last in topology.ranges_of(self.election.shard.id)
             for slot in range(first, last + 1)
         ]
+
         may_bring_slots = bool(owned) and alone and not self.holds_keys
         if not may_bring_slots or await self._has_any(Address(host, port), owned):
             await super().meet(host, port, bus_port)
             return
+
+        # We join without slots, and then claim them by a vote of the other cluster.
         await self.reset()
         try:
             await super().meet(host, port, bus_port)
@@ -200,6 +207,7 @@ class ClusterNode(ClusterMember):
                 text = await connection.request("CLUSTER", "NODES")
             finally:
                 connection.abandon()
+
         return not isinstance(text, bytes) or _names_any(text, set(slots))
 
     async def add_slots(self, slots: Sequence[int]) -> Reply:
@@ -207,6 +215,8 @@ class ClusterNode(ClusterMember):
         async with self._lock:
             shard_id = await self._shard_to_lead()
             await self.service.propose(SLOTS_REGISTER, assignment(slots, shard_id))
+
+            # The reply waits until we serve the slots, so that the client's next command can use them.
             await self._until(lambda topology: all(topology.slot_owner(slot) == shard_id for slot in slots))
             await self._until_leased()
             return OK
@@ -222,13 +232,16 @@ class ClusterNode(ClusterMember):
         Raises:
             CommandError: one of the members still leads no shard in our topology after two seconds.
         """
+        # The members may have founded their shards a moment ago, unknown to our gossip.
         await self._until(lambda topology: all(map(topology.shard_led_by, slots_by_primary)))
+
         slots_by_shard = {}
         for member_id, slots in slots_by_primary.items():
             shard = self.topology.shard_led_by(member_id)
             if shard is None:
                 raise CommandError(f"ERR not applied: {member_id} leads no shard. Send it CLUSTER ADDSHARD")
             slots_by_shard[shard.id] = slots
+
         await self.service.propose(SLOTS_REGISTER, assignments(slots_by_shard))
         self.shard_role.observe()
         return OK
@@ -256,6 +269,7 @@ class ClusterNode(ClusterMember):
             topology = self.topology
             while {topology.slot_owner(slot) for slot in slots} - {"", self.election.shard.id}:
                 topology = await self.service.wait_changed(topology.version)
+
             free = [slot for slot in slots if not self.topology.slot_owner(slot)]
             try:
                 if free:
@@ -282,9 +296,11 @@ class ClusterNode(ClusterMember):
                 raise CommandError("ERR Target node is not a master")
             else:
                 target = led.id
+
             source = topology.slot_owner(slot)
             if source == target:  # redis-cli sends this to every primary; one vote is enough
                 return OK
+
             await self.shard_role.manual_moves.assign(slot, source, target)
             self.service.notify(SLOTS_REGISTER, [member_id])
             await self._until(lambda topology: topology.slot_owner(slot) == target)
@@ -300,6 +316,7 @@ class ClusterNode(ClusterMember):
     async def reset(self) -> Reply:
         """CLUSTER RESET: frees our slots and leaves our shard. A replica deletes its copy."""
         async with self._lock:
+            # A removed node also stops redirecting clients by its last slot map.
             self.service.core.before_removal = None
             await leave_shard(self.shard_role)
             await self.service.save()
@@ -311,6 +328,7 @@ class ClusterNode(ClusterMember):
         decided = await self.service.propose(
             shard_register(shard.id), new_epoch(self.id, shard, floor=self.topology.epoch)
         )
+
         epoch = ShardView.from_data(shard.id, decided).epoch
         return Status(f"BUMPED {shown_epoch(self.topology, epoch)}".encode())
 
@@ -320,10 +338,12 @@ class ClusterNode(ClusterMember):
             return self.election.shard.id
         if self.election.state != ElectionState.ALONE:
             raise CommandError("ERR this node is no primary: slots are assigned to primaries only")
+
         while True:
             cluster_id = self.service.cluster_id
             shard_id = await self.shard_role.found_shard()
             await self._until(partial(_has_shard, shard_id))
+
             # A node without slots may join another cluster at any time, and its shard then stays behind.
             if self.service.cluster_id == cluster_id:
                 self.shard_role.observe()
@@ -352,8 +372,14 @@ def _limit_size() -> Callable[[int], None]:
 def _names_any(text: bytes, wanted: set[int]) -> bool:
     """Whether a reply to CLUSTER NODES assigns any of these slots."""
     for line in text.decode("utf-8", "replace").splitlines():
+        # The slots follow eight fields about the node. Marks of migrations are in brackets and do not match.
         for word in line.split()[8:]:
             owned = re.fullmatch(r"(\d{1,5})(?:-(\d{1,5}))?", word)
-            if owned and not wanted.isdisjoint(range(int(owned[1]), int(owned[2] or owned[1]) + 1)):
+            if owned is None:
+                continue
+
+            first = int(owned[1])
+            last = int(owned[2] or owned[1])
+            if not wanted.isdisjoint(range(first, last + 1)):
                 return True
     return False

@@ -44,6 +44,7 @@ class PrimaryDuties:
         self._election = node.election
         self._service = node.service
         self._isolation = IsolatedPrimary(node)
+
         self._chosen = ("", 0)  # the successor and the epoch of a nomination that we could not propose
         self._hands_over = False  # a planned failover is running, even if it holds no clients yet
         self._tending_until_ms = 0  # no proposal starts before this time
@@ -55,7 +56,8 @@ class PrimaryDuties:
     def successor(self) -> str:
         """The replica to which this primary is to hand over; '' if there is none."""
         shard = self._election.shard
-        return self._chosen[0] if self._chosen[1] == shard.epoch and self._chosen[0] else shard.successor
+        chosen, epoch = self._chosen
+        return chosen if chosen and epoch == shard.epoch else shard.successor
 
     def tick(self, now_ms: int) -> None:
         """Starts what is due. A node that does not lead has nothing to do."""
@@ -66,13 +68,16 @@ class PrimaryDuties:
         """Updates the in-sync set and starts a requested handover, one proposal at a time."""
         if not self._election.leads:
             return
+
+        # These two keep their own time, so they also run while no proposal may start.
         another_set = self._node.durability.tick(self._node.topology)
         is_ready = not self._awaits_joining(now_ms) and now_ms >= self._next_handover_ms
         if now_ms < self._tending_until_ms:
             return
 
         shard = self._election.shard
-        if self.successor and is_ready and not self._hands_over and not self._votes_first:
+        is_handover_due = self.successor and is_ready and not self._hands_over
+        if is_handover_due and not self._votes_first:
             failover = PlannedFailover(
                 self._node,
                 replace(shard, successor=self.successor),
@@ -102,15 +107,18 @@ class PrimaryDuties:
         if not self.successor or self.successor in self._election.shard.in_sync:
             self._joins_until_ms = 0
             return False
+
         self._joins_until_ms = self._joins_until_ms or now_ms + STEP_MS
         return self._changing_set or now_ms < self._joins_until_ms
 
     def _why_pass_on(self, shard: ShardView, now_ms: int) -> str:
+        """Why our disks make us give the shard to a replica; '' if they do not."""
+        if failure := self._fitness.tier_disk.failure:
+            return failure
+
         # With `fsync`, a successor that needs our disk for its quorum could not take writes either.
         is_needed = shard.synced and len(shard.in_sync) <= self._node.durability.copies_min
-        return self._fitness.tier_disk.failure or (
-            "" if is_needed else self._fitness.data_disk.lasting_failure(now_ms)
-        )
+        return "" if is_needed else self._fitness.data_disk.lasting_failure(now_ms)
 
     def _pass_on(self, shard: ShardView, now_ms: int, why: str) -> None:
         """Hands over to a promotable replica in sync whose disks work. Without one we keep leading."""
@@ -123,6 +131,7 @@ class PrimaryDuties:
             and each.status == "alive"
             and each.id != self._node.id
         ]
+
         if successors and not self.successor:
             self._tending_until_ms = now_ms + TEND_PAUSE_MS
             successor = best_successor(successors)
@@ -143,7 +152,8 @@ class PrimaryDuties:
 
         # The proposal may be the first write that finds our disk broken. It then never ends.
         jobs = self._node.background_jobs
-        if not (self._service.can_propose and await jobs.within(NOMINATION_MS, propose())):
+        is_recorded = self._service.can_propose and await jobs.within(NOMINATION_MS, propose())
+        if not is_recorded:
             self._chosen = (successor, shard.epoch)
             self._role.wake()
 
@@ -172,6 +182,8 @@ class PrimaryDuties:
         else:
             self._node.durability.decided(ShardView.from_data(shard.id, decided))
             self._tending_until_ms = 0
+
+            # The handover goes by our topology, which needs a moment to show the new set.
             if self.successor in wanted:
                 self._joins_until_ms = self._service.now_ms() + SEEN_MS
         finally:
@@ -196,7 +208,10 @@ class PrimaryDuties:
         self._chosen = ("", 0)
         self._joins_until_ms = 0
         self._service.lease_wanted = True
+
+        # Writes that wait for a vote on the in-sync set must not wait for a pause too.
         self._tending_until_ms = 0 if self._votes_first else self._service.now_ms() + TEND_PAUSE_MS
         self._next_handover_ms = self._service.now_ms() + pause_ms
+
         self._role.observe()
         self._node.serving.serve_or_not()

@@ -161,20 +161,25 @@ class Serving:
         """Works out the state, and applies its row of TABLE."""
         now_ms = self._service.now_ms()
         lease_ms = self._service.lease_valid_until_ms() if self._election.leads else 0
-        begins = lease_ms > now_ms >= self._served_until_ms
+
+        # Tags may have been invalidated without us while we had no lease.
+        is_lease_after_gap = lease_ms > now_ms >= self._served_until_ms
         self._note_lease(lease_ms, now_ms)
-        if begins:
+        if is_lease_after_gap:
             self._begin_to_learn()
 
         self._mind_closed_clients(now_ms)
         self.state = self._state_at(lease_ms, now_ms)
         held, replies = TABLE[self.state]
+
         self._give_lease(lease_ms, now_ms)
         if why := self._why_down():
             self._engine.set_serving(False, b"The cluster is down: " + why)
         else:
             self._engine.set_serving(True)
+
         self._mind_stream()
+        # Clients are released last, so that their requests meet the new state.
         self._settle(replies)
         self._hold(held)
 
@@ -186,6 +191,7 @@ class Serving:
             self._unanswered_ms = 0
             return
 
+        # In a longer step we stood still ourselves, which says nothing about the voters.
         if step_ms <= STEP_MS_MAX:
             self._unanswered_ms += step_ms
         if self._unanswered_ms >= self._service.config.lease_ms // 2:
@@ -220,10 +226,12 @@ class Serving:
             return State.HANDING_OVER
         if lease_ms > now_ms:
             return State.LEARNING if self._holds_tags else State.LEADING
+
         if self._election.leads:
             limit_ms = max(health.node_timeout_ms, self._service.config.lease_ms)  # a first lease takes time
             is_overdue = now_ms - self._leaseless_since_ms >= limit_ms
             return State.CUT_OFF if is_overdue or health.topology.replaced else State.LAPSED
+
         # The replicas of a group serve reads without the voters, as those of a stand-alone Redis do.
         if health.reaches_majority or not self._engine.cluster:
             return State.FOLLOWING
@@ -231,6 +239,7 @@ class Serving:
 
     def _give_lease(self, lease_ms: int, now_ms: int) -> None:
         engine = self._engine
+
         # 0 would turn the lease check off. A primary without a lease gets 1, which has expired.
         until_ms = max(1, lease_ms) if self._election.leads else 0
         if until_ms != engine.lease_until_ms:
@@ -254,9 +263,11 @@ class Serving:
         return b""
 
     def _settle(self, replies: Replies) -> None:
-        made_in = self._epoch
+        # After a change of the epoch another node may have led, and may lack the writes that they confirm.
+        is_new_epoch = self._epoch != self._election.shard.epoch
         self._epoch = self._election.shard.epoch
-        if replies is Replies.DROP or made_in != self._epoch:
+
+        if replies is Replies.DROP or is_new_epoch:
             self._replication.pump.drop_replies()
         elif replies is Replies.SEND:
             self._replication.pump.release_replies()
@@ -266,9 +277,11 @@ class Serving:
         self._held = held
         if held is before:
             return
+
         self._engine.unpause()
         if held is not Held.NONE:
             self._engine.pause(FOREVER_MS, held is Held.ALL)
+
         if before is not Held.NONE:
             self._replication.pump.resume_stalled()
 
@@ -280,6 +293,7 @@ class Serving:
         """
         if not self._leaseless_since_ms or self._replication.feeder.no_lease:
             return
+
         if now_ms - self._leaseless_since_ms >= max(self._service.config.lease_ms, patience_ms):
             self._replication.feeder.send_away(
                 "this primary has no lease: it cannot reach a majority of the voters"
@@ -293,12 +307,14 @@ class Serving:
         if shard is None:
             return
 
+        # The request gets our renewals, because its reply is UNKNOWN if the engine's lease ends first.
         admitted_with_lease = self._election.leads and engine.monotonic_now_ms < engine.lease_until_ms
         lease_ms = self._service.lease_valid_until_ms()
         now_ms = self._service.now_ms()
         is_renewed = shard.epoch == ours.epoch and lease_ms > engine.lease_until_ms
         if admitted_with_lease and is_renewed:
             engine.lease_until_ms = lease_ms
+            # After a gap, `serve_or_not` must still see it, and fetch the missed tag invalidations.
             if now_ms < self._served_until_ms:
                 self._note_lease(lease_ms, now_ms)
 
@@ -328,13 +344,16 @@ class Serving:
             nonlocal learned
             learned = await learn_missed()
 
+        # Clients wait only for the first attempt, and only briefly.
         await self._jobs.within(LEARN_MS, learn())
         self._holds_tags = False
         self.serve_or_not()
+
         pause_ms = RELEARN_INTERVAL_MS
         while not learned and self._election.leads:
             await self._jobs.pause(pause_ms)
             await learn()
             # Silent shards may be overloaded. Without tagged keys, nothing stale is served meanwhile.
             pause_ms = RELEARN_INTERVAL_MS if self._must_learn else min(2 * pause_ms, RELEARN_INTERVAL_MAX_MS)
+
         self._learns = False

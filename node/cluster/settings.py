@@ -91,10 +91,12 @@ class ClusterSettings:
         self._config = config
         self._service = service
         self._login = login
+
         self.databases = databases
         self.on_applied: Callable[[], None] = lambda: None
         self.pending_for: Callable[[KindChange | None], str] = lambda _change: ""
         self.applied = AppliedSettings(config)
+
         self._numbers = ShardNumbers()
         self._connections = KeptConnections()
         self._runs = False
@@ -105,9 +107,11 @@ class ClusterSettings:
         topology = self._service.topology
         if topology.settings is self.applied.decided:
             return
+
         with self.databases.deciding(changing_in(topology.settings), change_in(topology.settings)):
             is_new = self.applied.follow(topology)
         self.on_applied()
+
         if is_new and self._runs:
             self._service.save_soon()  # the next start must know whether there is an AOF
 
@@ -116,20 +120,29 @@ class ClusterSettings:
         self._runs = True
         self.apply()
         task_status.started()
+
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_shard_numbers)
             nursery.start_soon(self._connections.run)
+
             watched = watched_kind = None
             while True:
                 version = self._service.topology.version
                 self.apply()
+
+                # Whoever froze a database may die, so every member sets a time limit on each new freeze.
                 freeze = self.applied.decided.by_name.get(CHANGING_ROW)
                 if freeze != watched and freeze is not None and freeze.value is not None:
-                    nursery.start_soon(self._end_abandoned, watched := freeze)
+                    watched = freeze
+                    nursery.start_soon(self._end_abandoned, freeze)
+
+                # The same holds for a change of kind, until it is committed or aborted.
                 row = self.applied.decided.by_name.get(KIND_ROW)
                 change = self.kind_change
                 if row != watched_kind and change is not None and change.surplus is None:
-                    nursery.start_soon(self._abort_abandoned, change, watched_kind := row)
+                    watched_kind = row
+                    nursery.start_soon(self._abort_abandoned, change, row)
+
                 await self._service.wait_changed(version)
 
     def _leads_first_slot(self) -> bool:
@@ -142,7 +155,8 @@ class ClusterSettings:
         numbers = self._numbers
 
         def store(data: Plain) -> Plain:
-            return replace(Settings.from_data(data).changed({}), shard_numbers=numbers.by_shard).to_data()
+            next_revision = Settings.from_data(data).changed({})
+            return replace(next_revision, shard_numbers=numbers.by_shard).to_data()
 
         while True:
             topology = service.topology
@@ -150,12 +164,15 @@ class ClusterSettings:
             if numbers.are_stored or not self._leads_first_slot():
                 await service.wait_changed(topology.version)
                 continue
+
             try:
                 async with self._changing:
                     await service.propose(SETTINGS_REGISTER, store)
             except (ChangeRefused, NoMajority) as error:
                 log.info("the cluster has not stored the shards' numbers yet: %s", error)
-            await trio.sleep(0 if service.topology.settings is not topology.settings else RETRY_S)
+
+            has_changed = service.topology.settings is not topology.settings
+            await trio.sleep(0 if has_changed else RETRY_S)
 
     async def _end_abandoned(self, freeze: Setting) -> None:
         """Ends a freeze of databases whose proposer has not come back to it."""
@@ -169,6 +186,7 @@ class ClusterSettings:
         await trio.sleep(FREEZE_S)
         if not self._leads_first_slot():  # proposals of all members at once would outbid each other
             await trio.sleep(FREEZE_S)
+
         while self.applied.decided.by_name.get(KIND_ROW) == row:
             try:
                 await self.step_kind(change, Step.ABORT)
@@ -185,8 +203,10 @@ class ClusterSettings:
     def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO."""
         decided = self.applied.decided
-        self._numbers.follow(topology := self._service.topology)
+        topology = self._service.topology
+        self._numbers.follow(topology)
         shard_id = topology.members[self._service.id].shard_id
+
         fields = [
             ("grapevine_settings_revision", decided.revision),
             ("grapevine_settings_count", len(decided.values())),
@@ -209,10 +229,13 @@ class ClusterSettings:
             ChangeRefused, NoMajority: see Service.propose.
         """
         values = shared_values(pairs, {})  # before a vote begins
+
+        # The layout of the databases has steps of its own, so it cannot change in one vote with the others.
         if SETTING in values:
             if len(values) > 1:
                 raise SetError(SETTING, "set it with a command of its own")
             return await self._change_databases(values[SETTING])
+
         return await self._ask_and_change(lambda present: shared_values(pairs, present.values()), checked)
 
     async def check_pairs(self, pairs: Sequence[tuple[str, str]]) -> Settings:
@@ -225,12 +248,15 @@ class ClusterSettings:
     async def reset(self, names: Sequence[str]) -> Outcome:
         """Gives these parameters the values of each member's own configuration. Raises as `set`."""
         values = {shared_parameter(name).name: None for name in names}
+
+        # The others are checked first, so that an objection to them leaves the databases as they are.
         if SETTING in values:
             del values[SETTING]
             await self.check(values)
             outcome = await self._change_databases(None)
             if not values or outcome.refusal is not None:
                 return outcome
+
         return await self._ask_and_change(lambda _present: values)
 
     async def copy_databases(self, text: str) -> Outcome:
@@ -249,22 +275,29 @@ class ClusterSettings:
             is_changing = changing_in(present) or change_in(present)
             if has_changed or is_changing:
                 raise SetError(SETTING, "another change is under way: try again")
+
             freezes.append(Setting(" ".join(map(str, sorted(frozen))), present.revision + 1))
             return {CHANGING_ROW: freezes[-1].value}
 
         with acting_as(self._login()):
             await check_members(self._service, 0, text)
             await self._change(freeze)
+
+            # The vote may have called `freeze` more than once, and an earlier attempt may have won.
             row = self.applied.decided.by_name.get(CHANGING_ROW)
             own = row if row is not None and row in freezes else freezes[-1]
+
+            # A key may have been written between the first check and the freeze.
             try:
                 await check_members(self._service, own.revision, text)
             except SetError:
                 await self._thaw(own)
                 raise
+
         with trio.move_on_after(CONFIRM_MS / 1000):  # then proxies close the clients that are still blocked
             while frozen and await self.pending():  # noqa: ASYNC110
                 await trio.sleep(POLL_S)
+
         return await self._change(partial(_after_freeze, own, {SETTING: text}))
 
     @property
@@ -282,17 +315,23 @@ class ClusterSettings:
                 raise _Overtaken(present) from refusal
             if after is None:
                 return {KIND_ROW: None}
+
             layout = layout_of(self._config, wanted_text(self._config, present.values().get(SETTING)))
             new = layout.with_kind(after.target)
             is_outdated = new == layout or not layout.isolated or changing_in(present)
             if step is Step.BEGIN and is_outdated:
                 raise ChangeRefused(f"{SETTING} has changed meanwhile")
-            return {KIND_ROW: after.text, **({SETTING: new.text} if step is Step.COMMIT else {})}
+
+            # The commit sets the layout in the same vote, so the layout always names the place with all keys.
+            if step is Step.COMMIT:
+                return {KIND_ROW: after.text, SETTING: new.text}
+            return {KIND_ROW: after.text}
 
         try:
             await self._change(values_for)
         except _Overtaken as overtaken:
             raise ChangeRefused(str(overtaken.__cause__)) from None
+
         if step is not Step.RENEW:
             log.info("%s: %s", change.target.command, step)
 
@@ -305,6 +344,7 @@ class ClusterSettings:
         """Why members are not ready for the next step of the change. Of dead ones, only primaries count."""
         service = self._service
         answers = await self._ask(["PENDING"], self.applied.decided.revision)
+
         topology = service.topology
         reasons = []
         primaries = {topology.shards[shard].primary for *_, shard in topology.ranges()}
@@ -314,6 +354,8 @@ class ClusterSettings:
                 reason = "it does not answer" if isinstance(answer, str) else answer[KIND_ROW]
                 reasons.append(f"{member.host}:{member.port}: {reason}")
             primaries.discard(member.id)
+
+        # Whoever is left could not even be asked.
         return [*reasons, "a shard has no primary"] if primaries else reasons
 
     async def change_namespaces(self, edit: Callable[[str], str]) -> Outcome:
@@ -328,15 +370,19 @@ class ClusterSettings:
         """
         if not values:
             return
+
         service = self._service
         objections = []
         try:
             self.applied.check(values)
         except SetError as error:
             objections.append(Objection(error.parameter, service.topology.members[service.id], error.reason))
+
         for member, answer in await self._ask(check_words(values), revision):
+            # A string stands for no answer, which is no objection.
             if not isinstance(answer, str):
                 objections += (Objection(name, member, why) for name, why in answer.items())
+
         if objections:
             raise min(objections, key=lambda each: service.topology.shard_led_by(each.member.id) is None)
 
@@ -361,11 +407,13 @@ class ClusterSettings:
             values = values_for(basis)
             if basis is not checked:
                 await self.check(values, basis.revision)
+
             try:
                 return await self._change(if_unchanged)
             except _Overtaken as overtaken:
                 basis = overtaken.present
                 self.apply()
+
         raise ChangeRefused("not applied: other changes of the settings keep coming first. Try again")
 
     def _check_running(self) -> None:
@@ -381,10 +429,13 @@ class ClusterSettings:
         def change(data: Plain) -> Plain:
             nonlocal result
             present = Settings.from_data(data)
+
+            # The register may call this again, with a value that has our own earlier attempt in it.
             for after in proposed.values():
                 if _decided_at(present, after.revision) == _decided_at(after, after.revision):
                     result = after
                     return data  # our earlier attempt was decided after all
+
             try:
                 result = after = present.changed(values_for(present))
             except SetError as error:
@@ -392,6 +443,7 @@ class ClusterSettings:
             except _Overtaken as overtaken:
                 result = overtaken
                 return present.to_data()  # the vote completes the other change, and spreads it
+
             proposed[after.revision] = after
             return after.to_data()
 
@@ -406,8 +458,10 @@ class ClusterSettings:
         service = self._service
         outcome = Outcome()
         self.apply()
+
         members = [each for each in service.topology.members.values() if each.status != "left"]
         service.notify(SETTINGS_REGISTER, [each.id for each in members if each.id != service.id])
+
         answers = await self._ask(["APPLIED"], revision)
         for member, refused in [*answers, (service.topology.members[service.id], self.applied.refused)]:
             address = f"{member.host}:{member.port}"

@@ -181,6 +181,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         replication.report_to(self)
         config.on_change("cluster-require-full-coverage", lambda _: self._coverage_changed(config))
         config.on_change("tls-replication", lambda _: self._apply_primary_address(), now=False)
+
         replication.identify(member_id=service.id, shard_id="", epoch=0)
         self.route()
 
@@ -188,11 +189,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def ok(self) -> bool:
         if self.election.is_returning or self.serving.awaits_replicas:
             return False
-        return (
-            self.covered
-            and self.served
-            and (self.has_lease if self.election.leads else self.reaches_majority)
-        )
+
+        if not (self.covered and self.served):
+            return False
+        return self.has_lease if self.election.leads else self.reaches_majority
 
     @property
     def has_lease(self) -> bool:
@@ -235,6 +235,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             ("grapevine_shard_epoch", shard.epoch),
             ("grapevine_election_state", str(election.state)),
         ]
+
         if election.leads:
             fields.append(("grapevine_has_lease", int(self.has_lease or self.serving.clients_paused)))
         fields += [
@@ -261,9 +262,11 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         elif self.election.is_returning or not self.is_replica:
             self.replication.stand_by(withheld=self.election.is_returning)
 
+        # A removal that came during the load has left the deletion to us.
         if self._was_removed_while_loading and self.election.state == ElectionState.ALONE:
             self.replication.data.discard()
         self._was_removed_while_loading = False
+
         self.route()
         self.wake()
 
@@ -276,6 +279,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def tick(self, now_ms: int) -> int:
         """Does the work that is due. Returns the latest time for the next call."""
         self.note_data()
+        # The slots found on disk count only until a primary has confirmed or replaced that data.
         if self.routes.replicated.stored is not None and self.copy.is_current:
             self.routes.replicated.stored = None
             self.route()
@@ -307,6 +311,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if self._leads_slots and self.has_lease:
             self.migrations.imports.tend(now_ms)
 
+        # The next call is due at the idle beat, unless one of the parts has an earlier deadline.
         due_ms = next_beat_ms(now_ms, self.service.config.idle_beat_ms)
         for wake_ms in (
             self.election.wake_ms,
@@ -338,17 +343,22 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Runs the pre-vote while we are a candidate. Its yes counts once our patience has ended."""
         if not self.election.is_candidate:
             return "open"
+
         shard = self.election.shard
         primary = self.topology.members.get(shard.primary)
         if primary is None or primary.status == "left":
             self._patience.evidence = Evidence.DEATH
+
         return self._patience.judge(self.service.pre_vote(shard), patience_ms(self._config, shard), now_ms)
 
     def observe(self) -> None:
         """Acts on the current topology."""
         self.serving.proxies.withdraw_unheard_pops(self.service.topology)
+        # A planned failover observes the topology itself when it ends.
         if self.handing_over:
             return
+
+        # The election decides our role.
         self.note_data()
         primary = self.service.topology.members.get(self.election.shard.primary)
         self.election.note_accusers(
@@ -357,12 +367,16 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             is_alive=primary is not None and primary.status == "alive",
         )
         self.react(self.election.observe(self.service.topology, self.service.now_ms()))
+
+        # Everything else follows from that role.
         self.route()
         self._apply_primary_address()
         self._plan_relink()
         self._publish()
         self.note_dead_primaries()
         self._silent_failovers.observe(self.topology, self.service.now_ms())
+
+        # With a wanted topology, the change may have made a step of the reconciler due.
         if self.topology.wish is not None:
             self.wake()
 
@@ -381,8 +395,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def link_broken(self, target: Target, report: Report) -> None:
         if not target.member_id:
             return
+
         if report.cause in (Cause.REFUSED, Cause.RESET, Cause.UNREACHABLE, Cause.SILENT):
             self.service.report_broken(target.member_id, refused=report.cause is Cause.REFUSED)
+
         # A primary that lost its data counts as failed: it will hand over, or our copy is better. A primary
         # without a lease is alive but cannot reach the voters, so we campaign if we can reach them.
         why = {
@@ -390,10 +406,12 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             Cause.HISTORY_LOST: "it lost its data",
             Cause.LEASELESS: "it has no lease" if self._voters_are_near else "",
         }.get(report.cause, "")
-        if why and target.epoch == self.election.shard.epoch:
+        is_about_our_primary = target.epoch == self.election.shard.epoch
+        if why and is_about_our_primary:
             self.note_data()
             self._patience.evidence = Evidence.NO_LEASE if report.cause is Cause.LEASELESS else Evidence.DEATH
             self.react(self.election.link_refused(self.service.now_ms(), why))
+
         self.wake()
 
     @property
@@ -444,13 +462,17 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.serving.serve_or_not()
 
     def note_data(self) -> None:
+        """Brings the facts up to date by which the election judges our copy."""
         self.copy.is_counted_on = self.election.shard.quorum
         self.replication.data.note_offset()
         self.election.heard_ms = self.replication.link.heard_ms or UNKNOWN
+
+        # Only a node without current data has to decide how long it waits for another copy.
         if not self.copy.is_current:
             led = self.topology.shard_led_by(self.id)
             self.election.slotless = led is not None and not self.topology.ranges_of(led.id)
             self.election.missing_copy_timeout_ms = self._config.integer("missing-copy-timeout-ms")
+
         self.election.ending = self.replication.ending
 
     def _publish(self) -> None:
@@ -472,6 +494,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
 
     def _act(self, actions: Sequence[Action]) -> None:
         self._patience.note_candidacy(self.election.shard.epoch if self.election.is_candidate else None)
+
         for action in actions:
             if isinstance(action, Replicate):
                 self.replicate(action)
@@ -496,13 +519,18 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def replicate(self, action: Replicate) -> None:
         self.route()  # first, so that a deposed primary serves nothing more
         self.durability.step_down(f"shard {action.shard_id} epoch {action.epoch} has another primary")
+
         self.service.lease_wanted = True
         self.service.update_self(shard_id=action.shard_id)
         self.replication.identify(member_id=self.id, shard_id=action.shard_id, epoch=action.epoch)
+
+        # We wait if gossip has no address for the primary yet, or if a full sync would destroy data that must
+        # first go into a file. `_apply_primary_address` tries again.
         primary = self.service.topology.members.get(action.primary)
         if primary is None or self._given_up_copy.holds_back(self.election.shard, self.files):
             self.replication.stand_by(withheld=False)
             return
+
         log.info("shard %s epoch %d: following %s", action.shard_id, action.epoch, primary.id)
         self.replication.replicate(
             primary.host,
@@ -535,10 +563,13 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         self.replication.identify(member_id=self.id, shard_id=action.shard_id, epoch=action.epoch)
         self._lead_data()
         self.service.update_self(shard_id=action.shard_id)
+
+        # The rules for writes are in place before `route` lets clients in.
         self.serving.await_replicas()
         self.durability.lead(self.election.shard, self.election.deposed)
         self.note_data()
         self.route()
+
         self._publish()
         if not self.engine.cluster:
             self._notify_routers()
@@ -556,15 +587,18 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
                 "shard %s: this primary has no current data in memory, and looks for the most complete copy",
                 action.shard_id,
             )
+
         self.durability.step_down("this primary came back without its memory")
         self.service.update_self(shard_id=action.shard_id)
         self.replication.stand_by(withheld=True)
+        # A successor then need not wait for the lease to expire.
         self.service.release_lease()
         self.route()
 
     def _detach(self) -> None:
         self.route()
         self.durability.step_down("this node left its shard")
+
         self.service.lease_wanted = True
         self.service.update_self(shard_id="")
         self.replication.identify(member_id=self.id, shard_id="", epoch=0)
@@ -574,20 +608,25 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Whether this node may be removed. It may not while it could hold the only copy of some data."""
         election = self.election
         topology = self.topology
+        # A shard without slots has nothing to lose, except keys of other shards' slots at its primary.
         if not topology.ranges_of(election.shard.id):
             return not (election.leads and self.misplaced_keys.slots())
 
+        # Of a shard with slots, only a replica may go, and only if its primary has the data.
         if election.state != ElectionState.FOLLOWING:
             return False
         is_spare = self.copy.is_spare(topology.members.get(election.shard.primary))
         return is_spare and not self._given_up_copy.holds_back(election.shard, self.files)
 
     async def keep_data(self, removal: Removed) -> None:
-        served, copy = removal.served, self.copy
+        """Puts off our departure until the copy is in a file, unless the shard is sure to have its data."""
+        served = removal.served
+        copy = self.copy
         is_spare = served is not None and served.id == copy.shard_id and served.has_writes_of(copy.epoch)
         if is_spare or not removal.was_absent:  # a member that was present has asked `may_go`
             return
 
+        # Following anew now stops the stream, so the copy stays as it is while it is saved.
         self._given_up_copy.is_removed = True
         when_open(self._follow_anew)
         while is_halted() or self._given_up_copy.needs_file(self.files):
@@ -605,6 +644,8 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         if self.copy.is_loading:
             self._was_removed_while_loading = True
             return
+
+        # The core keeps its last topology only if we were present at our removal.
         was_absent = self.service.core.before_removal is None
         when_open(partial(self.forget_shard, is_deposed=was_absent))
 
@@ -612,9 +653,11 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Cleans up after this node has left its shard. A replica or a deposed primary deletes its copy."""
         was_replica = self.replication.is_replica or is_deposed
         self.observe()
+
         if was_replica:
             self._lead_data()  # ends the stream, even if our topology does not show yet that we have left
             self.replication.data.discard()
+
         self.manual_moves.replace(())
         self.route()
 
@@ -630,7 +673,11 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         moving = self.engine.cluster and election.leads
         if moving:
             self.migrations.imports.adopt()
-        self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld() if moving else set()
+            # A former primary may have given these away, so they wait until the voters confirm their owner.
+            self.routes.unsettled = self.migrations.withheld() | self.manual_moves.withheld()
+        else:
+            self.routes.unsettled = set()
+
         self.routes.apply(
             self.service.client_topology,
             election.shard,
@@ -660,7 +707,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         slots = shard.epoch, topology.ranges_of(shard.id)
         if slots != self._announced_slots:
             self._announced_slots = slots
-            rank = 2 * (topology.epoch + topology.slots_version) + (self.id == shard.successor)
+            # A later takeover needs a higher rank. A nominated successor is ahead of the epoch that it knows,
+            # so it ranks between that epoch and the next.
+            is_nominated = self.id == shard.successor
+            rank = 2 * (topology.epoch + topology.slots_version) + is_nominated
             announce_takeover(self.replication.pump.sessions.values(), rank)
 
     def _tell_slots(self) -> None:
@@ -672,6 +722,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         was_primary = self._was_primary
         self._was_primary = self.election.leads
         self.engine.read_only = not self.election.leads
+
         if was_primary and not self.election.leads:  # connected clients would get READONLY for hours
             self.replication.pump.end_clients("another node is the primary now", spares_proxies=True)
 
@@ -683,8 +734,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """
         shard_id = free_shard_id(self.topology, self.id)
         self.election.found(shard_id)
+
         change = founding(self.id, shard_id, self.topology.epoch + 1)
         await self.service.propose(shard_register(shard_id), change)
+
         self.service.update_self(shard_id=shard_id)
         self.observe()
         return shard_id
@@ -695,9 +748,10 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         """Whether this node may change its shard unasked: the one that it leaves must still take writes."""
         config = self._config
         shard = self.election.shard
-        needed = max(
-            1 + config.integer("min-replicas-to-write"), shard.quorum * config.integer("write-quorum")
-        )
+        copies_for_writes = 1 + config.integer("min-replicas-to-write")
+        copies_for_quorum = shard.quorum * config.integer("write-quorum")
+        needed = max(copies_for_writes, copies_for_quorum)
+
         is_missed = self.id in shard.in_sync and len(shard.in_sync) <= needed and self.replication.is_replica
         return config.flag("cluster-allow-replica-migration") and not is_missed
 
@@ -706,13 +760,16 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         is_allowed = self._config.flag("cluster-allow-replica-migration")
         if self.election.state != ElectionState.FOLLOWING or not is_allowed:
             return
-        if self.topology.wish is not None:  # the wanted shape assigns the replicas instead
+        if self.topology.wish is not None:  # the wanted topology assigns the replicas instead
             return
         if self.reconciler.swap.is_half_done(self.topology):  # its second replica is about to fill the gap
             return
+
+        # With `quorum`, our primary must also keep enough replicas to take writes.
         barrier = self._config.integer("cluster-migration-barrier")
         if self.election.shard.quorum:
             barrier = max(barrier, self._config.integer("write-quorum") - 1)
+
         primary = self._migration.tick(self.topology, self.id, barrier, now_ms)
         if primary and self.may_go():
             log.info("moving to primary %s, which has no replica left", primary)
