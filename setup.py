@@ -34,7 +34,7 @@ FOR_TESTS = VARIANT == "sanitize" or os.environ.get("GRAPEVINE_TEST_MODULES") ==
 sources = sorted(ENGINE.rglob("*.pyx")) if VARIANT != "none" else []
 sources = [path for path in sources if FOR_TESTS or not path.is_relative_to(ENGINE / "testing")]
 if VARIANT != "none" and not sources:
-    raise SystemExit(f"{ENGINE} holds no sources (*.pyx): this copy of Grapevine is not whole")
+    raise SystemExit(f"{ENGINE} holds no sources (*.pyx): this copy of Grapevine is incomplete")
 
 
 class BuildEngine(build_ext):

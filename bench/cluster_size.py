@@ -3,8 +3,8 @@
     grapevine bench cluster_size --shards 3,12,20
 
 For each size: `grapevine up` with one replica a shard, a time at rest, `grapevine status`, `down` and `up`
-again, a killed primary and `grapevine scale` by one shard. Each figure is printed as soon as it is known.
-With `--peer valkey-server`, `redis-cli --cluster create` first forms the same shape from that server.
+again, a killed primary and `grapevine scale` by one shard. Each result is printed as soon as it is known.
+With `--peer valkey-server`, `redis-cli --cluster create` first forms the same topology from that server.
 """
 
 from __future__ import annotations

@@ -235,7 +235,7 @@ def build_parser() -> Parser:
     )
     parser.add_argument("--tls", action="store_true", help="connect with TLS")
     parser.add_argument(
-        "--json", type=Path, metavar="FILE", help=f"where to write the figures (default: {RESULTS}/)"
+        "--json", type=Path, metavar="FILE", help=f"where to write the results (default: {RESULTS}/)"
     )
     return parser
 
@@ -291,7 +291,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _failed(f"{error.filename or target}: {error.strerror}")
     except KeyboardInterrupt:
         return 130
-    print(f"figures: {target}")
+    print(f"results: {target}")
     return 0
 
 

@@ -314,7 +314,7 @@ def main(words: Sequence[str] | None = None) -> int:
     add("--trace", action="append", default=[], help=f"{TRACE_HELP}; may be repeated (default: Zipf)")
     add("--requests", type=int, default=REQUESTS, help=f"the most of each trace; default {REQUESTS:,}")
     add("--megabytes", type=int, default=MEGABYTES, help=f"of the loaded primaries; default {MEGABYTES}")
-    add("--json", type=Path, help="where to write the figures")
+    add("--json", type=Path, help="where to write the results")
     options = parser.parse_args(words)
     if options.requests < 1 or options.megabytes < 1:
         parser.error("--requests and --megabytes must be at least 1")

@@ -1,4 +1,4 @@
-"""What plain clients get from several routers, and what each request costs them, beside one Redis.
+"""What non-cluster clients get from several routers, and what each request costs, beside one Redis.
 
 The first rows give every process the same small CPU quota. That stands in for a machine with more cores.
 """

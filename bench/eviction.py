@@ -217,7 +217,7 @@ def measure(
     print("hit ratios of three shards with replicas:", "; ".join(case.name for case in cases))
     ratios, held = compare_policies(directory / "policies", cases, peers, policies)
     short = [Case(trace.cut(SHAPE_REQUESTS), PARTS[-1]) for trace in traces]
-    print("hit ratios by shape:", "; ".join(case.name for case in short))
+    print("hit ratios by topology:", "; ".join(case.name for case in short))
     shapes = compare_shapes(directory / "shapes", short)
     print("reads from RAM with tiering")
     tiered = compare_shapes(directory / "tiering", short, TIERING)
@@ -255,7 +255,7 @@ def main(words: Sequence[str] | None = None) -> int:
         action="append",
         help=f"one of ours to compare; may be repeated (default: {DEFAULT_POLICY})",
     )
-    add("--json", type=Path, help="where to write the figures")
+    add("--json", type=Path, help="where to write the results")
     options = parser.parse_args(words)
     if options.requests < 1:
         parser.error("--requests must be at least 1")

@@ -129,7 +129,7 @@ def main(words: Sequence[str] | None = None) -> int:
     add("traces", nargs="*", metavar="TRACE", help=f"{TRACE_HELP} (default: a Zipf distribution)")
     add("--requests", type=int, default=REQUESTS, help=f"the most of each trace; default {REQUESTS:,}")
     add("--policy", default=DEFAULT_POLICY, help=f"default {DEFAULT_POLICY}")
-    add("--json", type=Path, help="where to write the figures")
+    add("--json", type=Path, help="where to write the results")
     options = parser.parse_args(words)
     if options.requests < 1:
         parser.error("--requests must be at least 1")

@@ -415,7 +415,7 @@ def build_parser() -> argparse.ArgumentParser:
         choices=("redis", "grapevine", "engine"),
         help="measure one server, or only the CPU time of the engine's steps (default: all three)",
     )
-    parser.add_argument("--out", type=Path, metavar="FILE", help="write the figures there, as JSON")
+    parser.add_argument("--out", type=Path, metavar="FILE", help="write the results there, as JSON")
     parser.add_argument(
         "--real-time",
         action="store_true",

@@ -304,7 +304,7 @@ def main(words: Sequence[str]) -> int:
     parser.add_argument(
         "--keys", type=int, default=KEYS, help="a million need 1.1 GB of memory (default: %(default)s)"
     )
-    parser.add_argument("--out", type=Path, metavar="DIR", help="write the figures to DIR/large.json")
+    parser.add_argument("--out", type=Path, metavar="DIR", help="write the results to DIR/large.json")
     options = parser.parse_args(words)
     if options.keys < 1:
         parser.error("--keys must be at least 1")

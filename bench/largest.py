@@ -2,7 +2,7 @@
 
     grapevine bench largest --shapes 250x1,500x0
 
-A shape is shards x replicas. Each forms, gains its last shard and restarts. One with replicas then loses a
+A topology is shards x replicas. Each forms, gains its last shard and restarts. One with replicas then loses a
 zone. The times are virtual, and do not depend on this machine.
 """
 

@@ -226,7 +226,7 @@ def as_json(
 def main(words: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="grapevine bench memory", description=__doc__.partition("\n")[0])
     parser.add_argument("--entries", type=int, default=ENTRIES, help=f"default {ENTRIES:,}")
-    parser.add_argument("--json", type=Path, help="where to write the figures")
+    parser.add_argument("--json", type=Path, help="where to write the results")
     options = parser.parse_args(words)
     if options.entries < 10 * BATCH:
         parser.error(f"--entries {options.entries}: fewer than {10 * BATCH} tell nothing about a slope")

@@ -43,7 +43,7 @@ BENCHMARKS: Final = {
         "GET and SET beside Redis, Valkey and a bare loop", 160, sections.get_and_set, "bench.compare"
     ),
     "shapes": _section(
-        "CPU time of a full shard and of other shapes, with applications' mixes",
+        "CPU time of a full shard and of other topologies, with applications' mixes",
         540,
         sections.shape_costs,
         "bench.shapes",
@@ -120,7 +120,7 @@ BENCHMARKS: Final = {
         "one client's GET and a Celery job at a node, beside Redis", "bench.stand_alone"
     ),
     "short_connections": Benchmark("CPU time to connect, ask once and close", "bench.short_connections"),
-    "kind-pause": Benchmark("the pause while a database becomes spread or whole", "bench.kind_pause"),
+    "kind-pause": Benchmark("the pause while a database becomes sharded or unsharded", "bench.kind_pause"),
     "sweep": Benchmark("CPU time of every command at each interface, beside the better peer", "bench.sweep"),
     "text": Benchmark("ranked text search beside tantivy and RediSearch", "bench.text_search"),
     "tiering": Benchmark("values on disk beside memcached's extstore and fio", "bench.tiering"),

@@ -1,7 +1,7 @@
-"""Processor time per request beside Redis and Valkey, in the shapes and with the mixes that people run.
+"""Processor time per request beside Redis and Valkey, in the topologies and with the mixes that people run.
 
-A row is SHAPE/MIX/LOAD, with /redis-benchmark at its end for that client instead of ours. A SHAPE alone means
-its SETs. A pattern such as 'shard/*/pipelined' chooses among the published rows.
+A row is TOPOLOGY/MIX/LOAD, with /redis-benchmark at its end for that client instead of ours. A TOPOLOGY alone
+means its SETs. A pattern such as 'shard/*/pipelined' chooses among the published rows.
 
 The ratio is ours divided by the better peer's, with its 95% interval. A question mark follows it if a limit
 ended the row before the interval was within 5%.
@@ -263,12 +263,12 @@ def build_parser() -> argparse.ArgumentParser:
         prog="grapevine bench shapes",
         formatter_class=argparse.RawDescriptionHelpFormatter,
         description=__doc__,
-        epilog=f"shapes: {', '.join(SHAPES)}\nmixes: {', '.join(MIXES)}\nloads: {', '.join(LOADS)}",
+        epilog=f"topologies: {', '.join(SHAPES)}\nmixes: {', '.join(MIXES)}\nloads: {', '.join(LOADS)}",
     )
     add = parser.add_argument
     add("rows", nargs="*", metavar="ROW", help=f"default: the {len(PUBLISHED)} published rows")
     add("--list", action="store_true", help="only print the names of the rows")
-    add("--loads", default="", metavar="LOAD,...", help="for a SHAPE alone (default: all)")
+    add("--loads", default="", metavar="LOAD,...", help="for a TOPOLOGY alone (default: all)")
     add("--seconds", type=float, default=SECONDS, help="of one turn (default: %(default)s)")
     add("--rounds", type=int, default=ROUNDS, help="the most of one row (default: %(default)s)")
     add("--minutes", type=float, default=MINUTES, help="the rows share this time (default: %(default)s)")

@@ -141,7 +141,7 @@ def _until_whole(clients: Sequence[Client], members: int) -> None:
             if info["cluster_state"] == "ok" and int(info["cluster_known_nodes"]) == members:
                 break
             if time.monotonic() > deadline:
-                raise ServerFailed(f"a cluster of {members} nodes is not whole after {READY_S:.0f} s")
+                raise ServerFailed(f"a cluster of {members} nodes is not complete after {READY_S:.0f} s")
             time.sleep(0.02)
 
 

@@ -42,7 +42,7 @@ def build_parser() -> argparse.ArgumentParser:
     )
     parser.add_argument(
         "--out", type=Path, default=Path("bench/results/all"), metavar="DIR",
-        help="where to write the figures, a JSON file for each section (default: %(default)s)",
+        help="where to write the results, a JSON file for each section (default: %(default)s)",
     )  # fmt: skip
     parser.add_argument(
         "--trace", action="append", default=[], help=f"for eviction, repeatable. {TRACE_HELP}"

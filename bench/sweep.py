@@ -1,4 +1,4 @@
-"""Processor time of every command at a node, a drop-in and a spread database, the worst row first.
+"""Processor time of every command at a node, a drop-in and a sharded database, the worst row first.
 
 Every primary has a replica, as have the peers, and all run on one core. Memcached's rows have no replicas.
 """

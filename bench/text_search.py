@@ -260,7 +260,7 @@ def main(words: Sequence[str] | None = None) -> int:
     )
     add = parser.add_argument
     add("--count", type=int, default=1_000_000, help="documents (default: %(default)s)")
-    add("--queries", type=int, default=200, help="of each shape (default: %(default)s)")
+    add("--queries", type=int, default=200, help="of each kind (default: %(default)s)")
     add("--module", type=Path, default=MODULE, metavar="FILE", help="RediSearch (default: %(default)s)")
     add("--out", type=Path, metavar="FILE", help="also write the results as JSON")
     options = parser.parse_args(words)

@@ -53,7 +53,7 @@ def build_parser() -> Parser:
         "lifecycle", help="take every kind of data through every event of a cluster (see lifecycle --help)"
     )
     scenarios.add_parser(
-        "hiccups", help="compare with Valkey under pauses, cuts and packet loss (see hiccups --help)"
+        "hiccups", help="compare with Valkey under pauses, partitions and packet loss (see hiccups --help)"
     )
     scenarios.add_parser("soak", help="run a cluster for a long time and report what grows (see soak --help)")
     about_report = (
@@ -97,7 +97,7 @@ def build_parser() -> Parser:
         "stutter",
         help="freeze members briefly on a busy machine and check that no failover happens",
         description="Freezes members briefly, one at a time, while other processes keep every core busy."
-        " Every failover counts as a false alarm.",
+        " Every failover counts as a false positive.",
     )
     _add_common(stand_still)
     stand_still.add_argument("--seconds", type=float, default=60.0, help="duration of the run (%(default)s)")

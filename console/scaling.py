@@ -106,7 +106,7 @@ def _set_wanted_shape(shape: Shape, nodes: Sequence[Address], harm: str) -> Conf
         if failures:
             raise ActionFailed(
                 f"the cluster has {shape}, but do not stop the surplus nodes yet: {'; '.join(failures)}."
-                " Mend that, and scale to the same shape again"
+                " Fix that, and scale to the same topology again"
             )
         return f"The cluster has {shape}."
 

@@ -104,7 +104,7 @@ class MemberDatabases:
             return f"there is no database {highest}"
         if highest >= self._engine.keyspace.shown_count:
             return (
-                f"this member has no room to spread database {highest}. First run grapevine restart --set"
+                f"this member cannot spread database {highest} yet. First run grapevine restart --set"
                 f" spread-databases-limit={max(USUAL_COUNT, highest + 1)}"
             )
         return ""

@@ -267,10 +267,10 @@ async def _kill_unauthenticated(node: PrimaryAddress) -> None:
     try:
         reply = await _ask(node, "CLIENT", "KILL", "AUTHENTICATED", "no", "MAXAGE", LOGIN_S)
     except NoAnswer as error:
-        log.info("cannot make room for more clients: %s", error)
+        log.info("cannot free connections at a node: %s", error)
         return
     if not isinstance(reply, int):
-        log.info("cannot make room for more clients: %s:%d answers %s", node.host, node.port, reply)
+        log.info("cannot free connections at a node: %s:%d answers %s", node.host, node.port, reply)
 
 
 class Endpoints:

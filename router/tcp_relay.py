@@ -78,7 +78,7 @@ class TcpRelay[Label]:
                 ends[0].notes = {RELAY_PORT_NOTE: ends[1].port}
         except OSError:
             server.close()
-            self._pump.close(ends[0], "there is no room for it")
+            self._pump.close(ends[0], "there is no capacity for it")
             self._ended(ends[0], ends[0])
             raise
 

@@ -105,7 +105,7 @@ class Deployment:
     def connect(self) -> None:
         """Waits for the cluster to form, and attaches the replica."""
         if self.shape.shard:
-            self._await("the cluster is not whole", self._is_whole)
+            self._await("the cluster is not complete", self._is_whole)
             _ask(self._replica, "CLUSTER", "REPLICATE", _ask(self.primary, "CLUSTER", "MYID").decode())
         elif self.shape.replica:
             _ask(self._replica, "REPLICAOF", "127.0.0.1", self._plain_port)

@@ -78,7 +78,7 @@ def parse(output: str) -> dict[str, float]:
     shares, heading, _ = output.partition("Cumulative distribution of latencies")
     tail = [float(bound) for share, bound in _SHARE.findall(shares) if float(share) >= 99.9]
     if len(rates) != 1 or len(summaries) != 1 or not heading or not tail:
-        raise LoadFailed(f"{PROGRAM} answered without one table of figures: {output[-200:].strip()!r}")
+        raise LoadFailed(f"{PROGRAM} answered without one table of results: {output[-200:].strip()!r}")
     _, _, p50_ms, _, p99_ms, _ = map(float, summaries[0].split())
     return {"rps": float(rates[0]), "p50_ms": p50_ms, "p99_ms": p99_ms, "p999_ms": min(tail)}
 

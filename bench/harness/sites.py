@@ -134,7 +134,7 @@ def peer_cluster(kind: Kind, shards: int, directory: Path) -> Iterator[Site]:
                 == "ok"
             )
 
-        _await(f"the cluster of {kind.name} is not whole", is_whole)
+        _await(f"the cluster of {kind.name} is not complete", is_whole)
         port = servers[0].port
         yield Site(f"a shard of {kind.name}", port, servers[0].pid, port, node_id=_id_at(port))
 

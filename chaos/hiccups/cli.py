@@ -1,5 +1,5 @@
 """Runs Grapevine and a Valkey Cluster on three hosts in private namespaces, takes both through the same
-pauses, cuts and packet loss, and prints what their clients saw.
+pauses, network partitions and packet loss, and prints what their clients saw.
 
 Exit status: 1 if Grapevine did worse than the peer or served again too late, 2 if the comparison could not
 start, 3 if it ended early.

@@ -765,7 +765,7 @@ class Cluster:
             if unlinked and not self.waits_for_operator(follows):
                 return f"{process.life} has no primary to copy"
             if to_do(process.topology):
-                return f"{process.life} says of the wanted shape: {to_do(process.topology)}"
+                return f"{process.life} says of the target topology: {to_do(process.topology)}"
         return self._settings_trouble(processes)
 
     def _settings_trouble(self, processes: list[Process]) -> str:

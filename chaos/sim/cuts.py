@@ -55,12 +55,12 @@ class Cut:
             if replica.id in attached or replica.node.replication.link_up:
                 unaware = primary if replica.id in attached else replica
                 raise Violation(
-                    f"links: {unaware.life} has not noticed a cut after {self._options.noticed_ms_max} ms"
+                    f"links: {unaware.life} is unaware of a partition after {self._options.noticed_ms_max} ms"
                 )
 
     def _check_copies(self, history: str, offset: int) -> None:
         for machine in self._replicas:
             if machine.process is not None and not machine.process.node.holds(history, offset):
                 raise Violation(
-                    f"links: {machine.process.life} lags {self._options.caught_up_ms_max} ms after a cut"
+                    f"links: {machine.process.life} lags {self._options.caught_up_ms_max} ms after healing"
                 )

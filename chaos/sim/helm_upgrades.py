@@ -4,7 +4,7 @@
 
 The nodes, the pods' rules and the hook's verdict are the real ones. This module plays Kubernetes: it puts
 pods on a few machines, in one zone or three, and starts and stops them. Memory is only reckoned: each slot
-weighs the same, and no primary may ever own more slots than it has room for.
+weighs the same, and no primary may ever own more slots than it can hold.
 """
 
 from __future__ import annotations
@@ -221,7 +221,7 @@ class HelmUpgrades:
             topology = self._cluster.newest_topology()
             for pod, process in self._running():
                 if (slots := _slots_of(process, topology)) > pod.memory:
-                    raise Violation(f"fits: {process.life} has {slots} slots, and room for {pod.memory}")
+                    raise Violation(f"fits: {process.life} has {slots} slots, and memory for {pod.memory}")
             trouble = self._unfinished(topology) or self._crowded(topology)
             calm = 0 if trouble else calm + 1
             if trouble and self._events.now_ms > ends_ms:

@@ -2,8 +2,9 @@
 
     python -m chaos.sim.rollouts --seeds 100
 
-The seed chooses a shape and a series of routines. Each routine sends SIGTERM to members, together or shortly
-after each other, and leaves every shard a copy. The rest must keep serving, however long those stay away.
+The seed chooses a topology and a series of routines. Each routine sends SIGTERM to members, together or
+shortly after each other, and leaves every shard a copy. The rest must keep serving, however long those stay
+away.
 """
 
 from __future__ import annotations

@@ -92,7 +92,7 @@ class Switches:
                     return
                 self._attempt(self._rng.choice(list(self._sources)))
             events.run_until(events.now_ms + 10 * STEP_MS)
-        raise Violation(f"liveness: no side takes writes, though switches were repeated for {RECOVER_MS} ms")
+        raise Violation(f"liveness: no side takes writes, though cutovers were repeated for {RECOVER_MS} ms")
 
     # -- connections
 

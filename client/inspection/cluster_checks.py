@@ -156,8 +156,8 @@ def _idle_nodes(views: Sequence[NodeView]) -> Iterator[Finding]:
     if idle and not any(each.to_do for each in shapes):
         yield Finding(
             f"no slots are on {_named([each for each in views if idle & {each.id, each.primary_id}])}",
-            "The wanted shape does not need them. Keep them to replace lost replicas, use them with grapevine"
-            " scale, or remove them (docs/operate/scaling.md)."
+            "The target topology does not need them. Keep them to replace lost replicas, use them with"
+            " grapevine scale, or remove them (docs/operate/scaling.md)."
             if shapes
             else "To use them, or to finish an interrupted scaling, run grapevine scale --shards N.",
         )

@@ -36,7 +36,7 @@ def recent_crossslot(view: NodeView) -> str:
 
 def crossslot_remedy(view: NodeView) -> str:
     """What to do about `recent_crossslot`."""
-    remedy = view.info.get("grapevine_crossslot_remedy", "it needs a whole database that no other one uses")
+    remedy = view.info.get("grapevine_crossslot_remedy", "it needs an unsharded (whole) database of its own")
     return f"{LOSES_WORK}: {remedy}"
 
 

@@ -465,7 +465,7 @@ function show(data) {
   $("cluster").hidden = $("places").hidden = !data.members;
   if (data.headline) draw($("health"), { level: data.level, headline: data.headline, advice: data.advice }, health);
   if (!data.members) return;
-  draw($("missing"), data.missing, (text) => text && make("p", { class: "warn" }, `${text} All figures and lists leave them out.`));
+  draw($("missing"), data.missing, (text) => text && make("p", { class: "warn" }, `${text} All metrics and lists leave them out.`));
   if (!entered) return enter();
   if (!rendered.map) requestAnimationFrame(() => performance.mark("first picture"));
   views[entered]?.poll?.(route().wanted);

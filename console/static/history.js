@@ -91,7 +91,7 @@ function drawHistory() {
   const { shard } = $("history-form").elements;
   draw(shard, past.shards, (shards) => [["", "the cluster"], ...shards].map(([id, name]) => make("option", { value: id }, name)), "shards");
   shard.value = route().wanted.shard || "";
-  const note = past.trouble ? `The history is incomplete: ${past.trouble}${/NOAUTH|NOPERM|WRONGPASS/.test(past.trouble) ? " A router records it as masteruser, and grapevine console with its own login. That user needs the permissions to view a cluster." : ""}` : past.times.length ? "" : "The first figures appear within ten seconds.";
+  const note = past.trouble ? `The history is incomplete: ${past.trouble}${/NOAUTH|NOPERM|WRONGPASS/.test(past.trouble) ? " A router records it as masteruser, and grapevine console with its own login. That user needs the permissions to view a cluster." : ""}` : past.times.length ? "" : "The first metrics appear within ten seconds.";
   draw($("history-note"), note, () => note ? make("p", { class: past.trouble ? "warn" : "dim" }, note) : null);
   draw($("marks"), past.marks, (marks) => marks.length ? [make("h3", {}, "Marked in the charts"), table(["time", "event", "detail"],
     marks.toReversed().map((each) => [clock(1000 * each.time_s), make("span", { class: `mark ${each.kind}` }, each.kind), each.text]))] : null);

@@ -282,7 +282,7 @@ def _rate_per_sighting(span: _Span, sample: KeySample) -> dict[str, float]:
 
 def _notes(now: Poll, spans: Mapping[Address, _Span], samples: Mapping[Address, KeySample]) -> Iterator[str]:
     if now.silent:
-        yield f"no figures from {some(sorted(map(str, now.silent)))}: {min(now.silent.values())}"
+        yield f"no metrics from {some(sorted(map(str, now.silent)))}: {min(now.silent.values())}"
     if fresh := sorted(str(at) for at, span in spans.items() if span.before is span.now):
         yield f"no rates yet from {some(fresh)}: new, restarted or back again"
     if refusals := [each.refusal for each in now.counts.values() if each.refusal]:

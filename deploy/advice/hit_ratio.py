@@ -270,7 +270,7 @@ def _on_replicas(members: Views) -> Iterator[str]:
     ]
     share = sum(count for is_replica, count in reads if is_replica) / (sum(count for _, count in reads) or 1)
     if share >= UNSEEN_MIN:
-        yield f"Replicas have served {percent(share)} of the reads. These figures leave those out."
+        yield f"Replicas have served {percent(share)} of the reads. These numbers leave those out."
 
 
 def _on_large_keys(total: Measured, fields: Mapping[str, str]) -> Iterator[str]:
@@ -298,7 +298,7 @@ def _on_quotas(namespaces: Mapping[str, Measured], shards: Sequence[NodeView]) -
     """A simulation scales the quotas too, so more `maxmemory` alone may buy nothing."""
     usages = total_usage(each.info for each in shards)
     if any(each.maxmemory for each in usages.values()):
-        yield "These figures assume that the quotas grow and shrink with the memory."
+        yield "These estimates assume that the quotas grow and shrink with the memory."
     held_back = [
         f"`{name}` is at its quota of {size(usage.maxmemory)}, and hits {percent(each.hit_ratio or 0)}. At"
         f" {'twice' if gains[0].percent == 200 else 'four times'} the size"

@@ -45,7 +45,7 @@ def check_values(values: Mapping[str, str]) -> list[Finding]:
     """What needs no look at a cluster. `values`: as CONFIG GET shows them."""
     if 0 < (limit_bytes := int(values.get("maxmemory", 0))) < TINY_BYTES:
         unit = f". For megabytes, write {limit_bytes}mb" * bool(limit_bytes % 1024 or limit_bytes <= 16_384)
-        text = f"maxmemory {limit_bytes} is in bytes, and leaves hardly any room for keys{unit}"
+        text = f"maxmemory {limit_bytes} is in bytes, and leaves hardly any memory for keys{unit}"
         return [Finding(text, destroys=True)]
     return []
 
@@ -198,7 +198,7 @@ def _troubles(view: NodeView, values: Mapping[str, str], replicas: int, member_c
     found = _data_troubles(view, values, replicas)
     reserved = int(values["maxclients-reserved"]) if values.get("priority-subnets") else 0
     if int(values["maxclients"]) - reserved <= view.clients + view.replicas_online + member_count:
-        found.append("will have no room for new connections: only members and administrators will get in")
+        found.append("will be at its connection limit: only members and administrators will get in")
     if present_tls() is not None and values["tls-auth-clients"] == "yes":
         found.append(
             "will lock out every client without a certificate, also commands without --cert or --dir"

@@ -68,7 +68,7 @@ def judge_loads(routers: Sequence[NodeView], loads: Mapping[Address, float]) -> 
     how = _how_to_add(busy[0], routers)
     if any(map(_has_room, loads.values())):
         return [
-            Finding(text, f"Others have room: {_how_to_spread(busy[0], routers, loads)}. For more, {how}")
+            Finding(text, f"Others have headroom: {_how_to_spread(busy[0], routers, loads)}. For more, {how}")
         ]
     return [Finding(text, f"To add a router, {how}")]
 

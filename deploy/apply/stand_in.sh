@@ -28,7 +28,7 @@ file=/etc/systemd/system/$unit
 own=$file.d/zz-grapevine
 install -D -m 644 "$(dirname "$0")/await_router.sh" "$own.sh"
 cat >"$own.new" <<UNIT
-# Written by grapevine apply: the data has moved to a cluster. docs/operate/systemd.md has the way back.
+# Written by grapevine apply: the data has moved to a cluster. docs/operate/systemd.md describes the rollback.
 [Unit]
 Description=Grapevine router in the place of %N
 After=$router

@@ -19,7 +19,9 @@ if TYPE_CHECKING:
     from client.inspection.node_view import NodeView
     from deploy.local.report import Reporter
 
-_REMEDY: Final = "To keep them whole, first start what is down, so that other nodes can take the parts over."
+_REMEDY: Final = (
+    "To keep them complete, first start what is down, so that other nodes can take the parts over."
+)
 
 
 async def stranded_backups(

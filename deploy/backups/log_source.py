@@ -252,7 +252,7 @@ def _check_memory(source: Path, more_bytes: int) -> None:
 
     room_bytes = container.spare_bytes() if is_guest() else container.free_bytes
     if more_bytes > room_bytes:
-        raise Failed(f"{source} must be loaded in full, and {container} has no room for that: raise it")
+        raise Failed(f"{source} must be loaded in full, and {container} lacks the memory for that: raise it")
 
 
 async def _save(

@@ -107,7 +107,7 @@ def _check_room(primary: Primary, needed_bytes: int) -> str:
     """Raises Failed if the keys cannot fit. Returns a warning if only loading them can tell."""
     if 0 <= (room_bytes := primary.number("room-bytes-max")) < needed_bytes:
         raise Failed(
-            f"the data does not fit: {primary.address} would get {size(needed_bytes)}, and has room for"
+            f"the data does not fit: {primary.address} would get {size(needed_bytes)}, and can hold"
             f" {size(room_bytes)}. Raise maxmemory, or add shards for a spread database"
         )
     if 0 <= (room_bytes := primary.number("room-bytes")) < needed_bytes:

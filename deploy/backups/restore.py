@@ -184,7 +184,7 @@ def _out_of_store(
     if wish.dry_run or wish.order is None or not wish.order.replaces or not stored_bytes(source):
         return source
     if not has_room_for(stored_bytes(source)):
-        reporter.note(f"warning: TMPDIR has no room for {source.place}, so the load depends on the store")
+        reporter.note(f"warning: {source.place} does not fit in TMPDIR, so the load depends on the store")
         return source
 
     try:

@@ -39,22 +39,26 @@ NOT_SPLIT: Final = (
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Changes the kind of a database, with its keys. Its clients wait meanwhile, and the other databases"
-        " are served. See docs/use/endpoints.md."
+        "Makes a database sharded (spread) or unsharded (whole), with its keys. Its clients wait meanwhile,"
+        " and the other databases are served. See docs/use/endpoints.md."
     )
     actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
 
-    spread = actions.add_parser("spread", help="let a database use all shards, as a cache should")
+    spread = actions.add_parser(
+        "spread", help="make a database sharded: it uses all shards, as a cache should"
+    )
     spread.add_argument(
         "--watch", type=whole_number, default=3, metavar="S",
         help="first watch its requests with MONITOR for this many seconds (default: %(default)s)",
     )  # fmt: skip
     spread.add_argument(
         "--split-batches", action="store_true",
-        help=f"first set {SPLITS} yes, which set_many and redis-py's pipeline() need in a spread database",
+        help=f"first set {SPLITS} yes, which set_many and redis-py's pipeline() need in a sharded database",
     )  # fmt: skip
 
-    whole = actions.add_parser("whole", help="put a database on one shard, where any keys work together")
+    whole = actions.add_parser(
+        "whole", help="make a database unsharded: on one shard, any keys work together"
+    )
     whole.set_defaults(watch=0, split_batches=False)
 
     for each in (spread, whole):

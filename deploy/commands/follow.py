@@ -102,10 +102,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     switching.add_argument(
         "--timeout", type=_count, metavar="S",
-        help="call the switch off after writers have waited this many seconds (default: 10)",
+        help="cancel the cutover after writers have waited this many seconds (default: 10)",
     )  # fmt: skip
     switching.add_argument(
-        "--no-way-back", action="store_true", help="leave the old side's data as it was at the switch"
+        "--no-way-back",
+        action="store_true",
+        help="prepare no rollback: leave the old side's data as it was at the cutover",
     )
     switching.add_argument(
         "--writers-stopped", action="store_true",

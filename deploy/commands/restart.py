@@ -37,7 +37,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="change one parameter during the restart; overrides the file",
     )  # fmt: skip
     parser.add_argument(
-        "--force", action="store_true", help="also restart nodes that would lose their data, or lack room"
+        "--force", action="store_true", help="also restart nodes that would lose their data, or lack memory"
     )
     parser.add_argument(
         "--exec", metavar="COMMAND", dest="program",

@@ -165,9 +165,9 @@ def _notes(report: ClusterStatus) -> Iterator[str]:
     for where, each in report.endpoints.items():
         yield f"clients of {where.host}: {each}"
     if any(each["plain"] for each in report.routers):
-        for kind in ("plain", "cluster"):
+        for kind, label in (("plain", "non-cluster"), ("cluster", "cluster")):
             if addresses := [each[kind] for each in report.routers if each[kind]]:
-                yield f"{kind} clients: {', '.join(addresses)}"
+                yield f"{label} clients: {', '.join(addresses)}"
     if report.refuses_cluster_clients:
         yield WHOLE_FOR_CLUSTER_CLIENTS
 

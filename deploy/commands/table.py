@@ -101,7 +101,7 @@ GROUPS: Final = {
         ),
         Command(
             "database",
-            "spread a database over all shards, or make it whole, with its keys",
+            "make a database sharded (spread) or unsharded (whole), with its keys",
             "deploy.commands.database",
             talks=True,
             changing_actions=("spread", "whole"),

@@ -157,7 +157,7 @@ async def check(
         )
     why = "it would delete the keys that are left behind" if skip_types else obstacle(source, cluster)
     if way_back and why and (skip_types or not needs_bridge(source, cluster)):
-        found.append(Finding(f"there will be no way back: {why}", name="way-back"))
+        found.append(Finding(f"there will be no rollback: {why}", name="way-back"))
     return sorted(found, key=lambda each: not each.blocks)
 
 
@@ -292,7 +292,7 @@ async def _access(source: Layout) -> AsyncIterator[Finding]:
                     name=named("module", text),
                 )
     if not source.is_grapevine and await config_of(source, REPLICAS) is None:  # hosted services hide CONFIG
-        yield Finding(f"{side} refuses CONFIG: you must stop its writers before the switch", name="config")
+        yield Finding(f"{side} refuses CONFIG: you must stop its writers before the cutover", name="config")
 
 
 async def _lacking(cluster: Layout | None, names: list[str]) -> list[str]:
@@ -319,7 +319,7 @@ async def _commands(
     if "vadd" in used and any(_loses_vadd(node) for node in source.primaries):
         yield Finding(
             "this version of Redis does not replicate a VADD that replaces an element, so the copy keeps the"
-            " old vector. Send VREM before such a VADD until the switch",
+            " old vector. Send VREM before such a VADD until the cutover",
             name="vadd",
         )
 

@@ -222,7 +222,7 @@ class ServerFence:
             if not (addresses := contended):
                 return
             yield Sleep(self.rng.randint(*LOCK_PAUSE_MS))
-        raise Failed(f"another switch is changing {addresses[0]}: see its client named {LOCK_NAME}")
+        raise Failed(f"another cutover is changing {addresses[0]}: see its client named {LOCK_NAME}")
 
 
 def _writes(change: Callable[[_Setting], list[Words] | None], replies: list[Reply]) -> Sequence[Words]:

@@ -139,7 +139,7 @@ def _slots(new: Layout, traffic: Traffic, *, splits_batches: bool) -> Iterator[F
         elif traffic.is_unknown(number):
             text = (
                 f"database {number} is spread here, and the source's clients use {listed(traffic.suspects)}."
-                " With keys of different slots, those get CROSSSLOT, and until the switch a write such as"
+                " With keys of different slots, those get CROSSSLOT, and until the cutover a write such as"
                 " LMOVE costs a full sync. --watch 10 at a busy time finds out"
             )
             yield Finding(text, name=name)

@@ -32,7 +32,7 @@ def weak_fence(old: Layout) -> list[Finding]:
         return []
     text = (
         f"scripts can write to {old.side} behind the fence, because it is a cluster before Redis 7. Such"
-        " writes are lost: stop the clients that run scripts before the switch"
+        " writes are lost: stop the clients that run scripts before the cutover"
     )
     return [Finding(text, name=WEAK_FENCE, blocks=True, only_switch=True)]
 
@@ -104,12 +104,12 @@ async def check_switch_sides(source: Layout, cluster: Layout, *, way_back: bool)
     if way_back and not source.is_grapevine and not obstacle(source, cluster):
         wanted = "no" if cluster.side.tls is None else "yes"
         if await config_of(source, "tls-replication") not in (None, wanted):
-            text = f"the way back needs tls-replication {wanted} at {source.side}"
+            text = f"a rollback needs tls-replication {wanted} at {source.side}"
             found.append(Finding(text, name="way-back-tls"))
         if await _has_sentinels(source):
             text = (
-                f"Sentinels watch {source.side}, and would take the way back for a failure. Run SENTINEL"
-                " REMOVE on each just before the switch"
+                f"Sentinels watch {source.side}, and would mistake the rollback link for a failure. Run"
+                " SENTINEL REMOVE on each just before the cutover"
             )
             found.append(Finding(text, name="sentinels"))
     return found
@@ -167,7 +167,7 @@ async def _not_writable(source: Layout) -> list[Finding]:
         return [replace(fenced_source(source, ""), blocks=False)] if await is_fenced(source) else []
     newest = (await read_progress(source)).newest
     if newest.mode == "following":
-        text = f"{source.side} follows {newest.writes_to}, so a switch must finish there first"
+        text = f"{source.side} follows {newest.writes_to}, so a cutover must finish there first"
         return [Finding(text, name="chain")]
     return [replace(fenced_source(source, newest.writes_to), blocks=False)] if newest.mode == "fenced" else []
 

@@ -399,7 +399,7 @@ class SwitchCore(Core[Switched]):
                 yield from self._end_pause()
             raise Undecided(
                 f"{self._source} refuses writes, and {self._follower} has not confirmed that it takes them"
-                f" ({error}): repeat the switch"
+                f" ({error}): repeat the cutover"
             ) from None
 
     def _promote_server(self) -> Steps[None]:
@@ -427,19 +427,19 @@ class SwitchCore(Core[Switched]):
                 yield from self._reopen()
         except Failed as error:
             outcome: Failed = Undecided(
-                f"the switch was called off ({cause}), but {self._source} may still refuse writes ({error}):"
-                " repeat the switch"
+                f"the cutover was called off ({cause}), but {self._source} may still refuse writes ({error}):"
+                " repeat the cutover"
             )
         else:
             state = "keeps its earlier fence" if self._beside_others else "takes writes"
-            outcome = Failed(f"the switch was called off, and {self._source} {state}: {cause}")
+            outcome = Failed(f"the cutover was called off, and {self._source} {state}: {cause}")
         self.deadline_ms = None
         yield from self._end_pause()
         return outcome
 
     def _reopen(self) -> Steps[None]:
         if self._inherited and not self._new.is_grapevine:
-            raise Failed(f"an earlier switch may still promote {self._follower}")
+            raise Failed(f"an earlier cutover may still promote {self._follower}")
         self.deadline_ms = self.now_ms + PAUSE_MARGIN_MS // 2
         promoted = False
         with suppress(Failed):  # our tickets cannot promote a follower that does not answer

@@ -74,7 +74,7 @@ async def require_expendable(server: Layout, cluster: Layout) -> None:
     if ours * EMPTIED_FACTOR < theirs:
         why = f"this cluster has only {ours}, so it seems to have lost its data"
     elif theirs and not await is_fenced(server):
-        why = "no switch has fenced it"
+        why = "no cutover has fenced it"
     elif type_name := await foreign_type(server):
         why = f"those of type {type_name} are not in this cluster"
     else:
@@ -100,7 +100,7 @@ async def await_sync(server: Side, stop: trio.Event) -> None:
         if trio.current_time() - busy_at > CONNECT_S:
             raise Failed(f"{server} does not copy the data: see its log")
         await trio.sleep(POLL_INTERVAL_S)
-    raise Failed("it was interrupted before the switch")
+    raise Failed("it was interrupted before the cutover")
 
 
 async def open_way_back(old: Layout, new: Layout) -> list[str]:
@@ -163,7 +163,7 @@ async def _log_in(old: Layout, new: Layout) -> list[str]:
     had_user = user and user not in ("default", wanted[0]) and not user.startswith(WAY_BACK_PREFIX)
     if password and (password != wanted[1] or had_user):
         warnings.append(
-            f"the way back has changed masteruser or masterauth of {server}; --back copies a replica's"
+            f"the rollback link has changed masteruser or masterauth of {server}; --back copies a replica's"
         )
     return warnings
 
@@ -239,7 +239,8 @@ def check_outside_replicas(members: Views, shards: int) -> list[Finding]:
         if servers > sum(each.primary_id == primary.id for each in views):
             text = (
                 f"{primary.address} has a replica outside the cluster, which copies only this shard and will"
-                " lack the keys that move. If it is a way back, first run grapevine follow SOURCE --release"
+                " lack the keys that move. If it is kept for a rollback, first run"
+                " grapevine follow SOURCE --release"
             )
             findings.append(Finding(text, destroys=True))
     return findings

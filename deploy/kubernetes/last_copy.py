@@ -155,7 +155,7 @@ class LastCopy:
         if not may_save or not self._may_be_last():
             return
 
-        text = "Stops with the last copy of its shard, and saves it to its volume if there is room"
+        text = "Stops with the last copy of its shard, and saves it to its volume if it fits"
         log.warning("this pod has the last copy of its shard: saving it to the volume")
         self._record("LastCopySaved", text)
 

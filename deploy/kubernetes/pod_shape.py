@@ -156,7 +156,7 @@ class PodShape:
             try:
                 await self._service.propose(SHAPE_REGISTER, change)
             except (NoMajority, ChangeRefused) as error:
-                log.info("cannot change the target shape yet: %s", error)
+                log.info("cannot change the target topology yet: %s", error)
                 await trio.sleep(CALM_S)
             else:
                 return

@@ -183,7 +183,7 @@ def _describe_ports(facts: Facts, options: UpOptions, plan: ClusterPlan) -> Iter
                 f" grapevine scale --routers {len(plan.own_ports)} --dir {plan.directory}"
             )
     if known.proxy_port and plan.proxy_port not in (0, known.proxy_port):
-        yield f"plain clients get port {plan.proxy_port} instead of {known.proxy_port}"
+        yield f"non-cluster clients get port {plan.proxy_port} instead of {known.proxy_port}"
 
 
 def _why_without_replica(facts: Facts, plan: ClusterPlan) -> str:

@@ -66,7 +66,7 @@ def why_no_replica(container: Container, plan: ClusterPlan, backup: Backup | Non
     if fits(data_bytes):
         return ""
     return (
-        f"warning: starting without a replica, because {container} has no room for another node with"
+        f"warning: starting without a replica, because {container} cannot hold another node with"
         f" {data_bytes >> 20} MB of data. A crash then loses the unsaved writes, as with one Redis. With more"
         f" memory, run grapevine scale --replicas 1 --dir {plan.directory}"
     )

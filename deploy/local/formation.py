@@ -115,7 +115,7 @@ class Formation:
         return [
             *[f"{some(removed)}: removed from the cluster. CLUSTER MEET brings it back, and {scale}"]
             * bool(removed),
-            *[f"{some(spare)}: without a role in the cluster's shape. {scale}"] * bool(spare),
+            *[f"{some(spare)}: without a role in the cluster's topology. {scale}"] * bool(spare),
             *self._unfinished_scaling(views),
             *(f"{name} refuses writes: {why}" for name, why in self._refusing(views)),
         ]

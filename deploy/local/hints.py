@@ -74,7 +74,7 @@ def _of_cluster(plan: ClusterPlan, needs: ClientOptions) -> Iterator[str]:
         if plan.proxy_port:
             plain = needs.url(entry._replace(port=plan.proxy_port))
             to_proxy = f"{at_host(entry.host)}-p {plan.proxy_port}{needs.shell}"
-            yield f"plain    redis-cli {to_proxy}   (any client: {plain})"
+            yield f"proxy    redis-cli {to_proxy}   (any client: {plain})"
         yield f"shell    redis-cli -c {shell}"
         yield f"Python   {needs.imports}from redis.cluster import RedisCluster; r = RedisCluster({options})"
         if plan.proxy_port:

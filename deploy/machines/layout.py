@@ -105,7 +105,7 @@ class Layout:
             raise PlanError(f"--nodes {self.nodes}: choose 1 to {NODES_MAX}")
         for option, last in (("--port", self.node_ports[-1]), ("--router-port", self.router_port)):
             if last + BUS_OFFSET > PORT_MAX:
-                raise PlanError(f"{option}: port {last} leaves no room for its bus, {BUS_OFFSET} higher")
+                raise PlanError(f"{option}: port {last} is too high for its bus port, {BUS_OFFSET} higher")
         if self.router_port in self.node_ports or is_beside_bus(self.router_port, self.node_ports):
             raise PlanError(f"--router-port {self.router_port}: it or its bus collides with a node's ports")
         self._check_routers()
@@ -115,8 +115,8 @@ class Layout:
                 IPv4Network(self.subnet)[ROUTER_OFFSET + self.nodes + 1]
             except ValueError, IndexError:
                 raise PlanError(
-                    f"--subnet {self.subnet}: choose an IPv4 network with room for {self.nodes} nodes, such"
-                    f" as {SUBNET}"
+                    f"--subnet {self.subnet}: choose an IPv4 network with addresses for {self.nodes} nodes,"
+                    f" such as {SUBNET}"
                 ) from None
 
     def _check_hosts(self) -> None:

@@ -167,6 +167,6 @@ def hints_for_clients(shared: Config, router_port: int) -> Iterator[str]:
     if SharedSettings(shared.shared()).hides_cluster:
         yield f"clients  use port {router_port}, as with one Redis"
     elif proxy_port := shared.integer(PROXY_PORT):
-        yield f"clients  plain ones use port {proxy_port}, cluster clients port {router_port}"
+        yield f"clients  non-cluster clients use port {proxy_port}, cluster clients port {router_port}"
     if sentinel_port := shared.integer(SENTINEL_PORT):
         yield f"sentinel port {sentinel_port}, with TLS and the name {shared.text('sentinel-master-name')}"

@@ -255,7 +255,7 @@ class _Removal:
         shape, leaving = answered[self.asked.id].shape, answered[self.asked.id].leaving
         are_marked = all(each.id in leaving for each in self.found.here if each.role != "router")
         if shape is None or Shape(shape.shards, shape.replicas) != self.after or not are_marked:
-            return "another client has changed the wanted shape"
+            return "another client has changed the target topology"
         if shape.to_do and not (shape.to_do.endswith(MORE) and self._nodes_left < self.after.nodes):
             return shape.to_do
         if loading := [each.address for each in views if each.loading and each.id not in leaving]:

@@ -168,7 +168,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses requests whose keys are in several slots."
-          description: An application that ignores CROSSSLOT loses its work. Make its database whole; grapevine status has the command.
+          description: An application that ignores CROSSSLOT loses its work. Make its database unsharded (whole); grapevine status has the command.
       - alert: GrapevineCertificateExpires
         expr: |
           redis_tls_server_cert_expires_in_seconds < 30 * 86400

@@ -41,7 +41,7 @@ CHANGES: Final = (
     "  SWAPDB; and, unless cluster-databases is above 1, for SELECT 1, MOVE, COPY ... DB",
     "  commands and transactions with keys of different slots: MGET a b (CROSSSLOT). Keys that belong",
     "  together need a common part in braces: {user:1}:name, {user:1}:mail",
-    "the ports for plain clients keep working while there is one shard. Each node restarts once",
+    "the ports for non-cluster clients keep working while there is one shard. Each node restarts once",
 )
 
 type Views = Mapping[Address, NodeView]

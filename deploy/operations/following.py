@@ -52,7 +52,7 @@ ACTIONS: Final = {
     "check": "report what would not work and which cluster fits; changes nothing, and needs no cluster",
     "finish": "take over the writes without losing one; the source then follows this cluster if it can",
     "back": "undo --finish: SOURCE takes the writes again, and this cluster follows it",
-    "release": "give up the way back: SOURCE stops following, and goes on refusing writes",
+    "release": "give up the rollback: SOURCE stops following, and goes on refusing writes",
     "promote": "take writes at once because the source is gone; prints what may be missing",
 }
 
@@ -201,7 +201,7 @@ class FollowAction:
         findings = accepting(findings, options.accept if asks_nodes else {*options.accept} - REFUSED_BY_NODES)
         for each in findings:
             self._reporter.note(
-                f"{labelled(each)}{'. This stops the switch' * (each.blocks and each.only_switch)}"
+                f"{labelled(each)}{'. This stops the cutover' * (each.blocks and each.only_switch)}"
             )
         for name in sorted({*options.accept} - {each.name for each in findings}):
             self._reporter.note(f"warning: --accept {name} matches no problem so far")
@@ -340,17 +340,17 @@ class FollowAction:
         if self._options.no_way_back:
             return
         if skip_types:
-            note("warning: there is no way back: it would delete the keys that are left behind")
+            note("warning: there is no rollback: it would delete the keys that are left behind")
         elif needs_bridge(old, new):
-            note(f"{old.side} keeps its data as of now. There is no way back but {BRIDGE_HINT}")
+            note(f"{old.side} keeps its data as of now. A rollback needs {BRIDGE_HINT}")
         else:
             try:
                 for text in await open_way_back(old, new):
                     note(f"warning: {text}")
                 follower = old.primaries[0].address if old.is_single else old.side
-                note(f"the way back is open: {follower} follows {new.side}")
+                note(f"a rollback is possible: {follower} follows {new.side}")
             except Failed as error:
-                note(f"warning: there is no way back: {error}")
+                note(f"warning: there is no rollback: {error}")
 
     async def _release(self, cluster: Layout) -> None:
         old = await old_side(self._other(()), cluster)

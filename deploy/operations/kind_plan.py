@@ -144,7 +144,7 @@ class KindPlan:
             after_bytes = self.peak_bytes(shard) - shard.database_bytes
             if after_bytes > shard.used_bytes and 0 < self.capacity_bytes(shard) < after_bytes:
                 yield Finding(
-                    f"{shard.view.address} would have {size(after_bytes)}, with room for"
+                    f"{shard.view.address} would have {size(after_bytes)}, with a capacity of"
                     f" {size(self.capacity_bytes(shard))}, and so evict keys or refuse writes",
                     name="memory",
                     blocks=True,

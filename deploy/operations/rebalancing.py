@@ -77,7 +77,7 @@ async def _balance_slots(
     if shape is not None and len(wanted) > max(shape.shards, len(owned)):
         raise Failed(
             f"--use-empty would make {len(wanted)} shards, and the cluster would return to its"
-            f" wanted shape of {shape.shards}. Use grapevine scale --shards N, or send CLUSTER SHAPE NONE"
+            f" target of {shape.shards} shards. Use grapevine scale --shards N, or send CLUSTER SHAPE NONE"
         )
 
     primaries, measure = [view.address for view in views.values() if view.owned], MEASURES[by]

@@ -249,7 +249,7 @@ class RollingRestart:
         except Unhealthy as error:
             if not self._changes:
                 raise
-            self._reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
+            self._reporter.note(f"the cluster is not healthy, which the change may fix: {error.troubles}")
         await self.refuse_data_loss(() if force else views.values(), views, self._spec.plan)
         names = [self._names[each.address] for each in sorted(views.values(), key=_order)]
         changed = ", ".join(self._changes.parameters) or "no parameter"
@@ -306,7 +306,7 @@ class RollingRestart:
         try:
             return await wait_healthy(self._names, limit_s=PATIENCE_S)
         except Unhealthy as error:
-            self._reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
+            self._reporter.note(f"the cluster is not healthy, which the change may fix: {error.troubles}")
         self._bears_troubles = True
         touched += (at for at, view in (await observe_all(self._names)).items() if isinstance(view, str))
         if touched:

@@ -82,8 +82,8 @@ class Situation:
         return (
             f"the restart lacks about {max(1, lack_bytes >> 20)} MB: the container's memory limit of"
             f" {self.limit_bytes >> 20} MB holds {sum(self.now.data_bytes) >> 20} MB of data and copies, and"
-            f" the new processes take {max(0, self._rolling_growth_bytes()) >> 20} MB more, beside the room"
-            f" for a command. The nodes would {harm(evicts=self.evicts)}"
+            f" the new processes take {max(0, self._rolling_growth_bytes()) >> 20} MB more, beside the"
+            f" headroom for a command. The nodes would {harm(evicts=self.evicts)}"
         )
 
     def _rolling(self) -> Footprint:

@@ -154,7 +154,7 @@ async def _lasting_problems(address: Address, reporter: Reporter) -> Counter[Pro
     try:
         await wait_healthy(servers, limit_s=SETTLE_S)
     except Unhealthy as error:
-        reporter.note(f"the cluster is not healthy, which the change may mend: {error.troubles}")
+        reporter.note(f"the cluster is not healthy, which the change may fix: {error.troubles}")
         return count_problems(await wait_healthy(servers, only_answers=True))
     return Counter()
 

@@ -88,7 +88,7 @@ async def scale(
     Args:
         shards, replicas: None keeps the current number.
         ending: the ports of replicas to remove first, if they still exist.
-        may_lose: False keeps the shards if fewer have no room for the data, or if a backup would lose a part.
+        may_lose: False keeps the shards if fewer cannot hold the data, or if a backup would lose a part.
     """
     try:
         await _until_formed(directory, reporter, stop)
@@ -137,7 +137,7 @@ async def scale(
 def _refuse_loss(found: Forecast, *, shrinks: bool) -> None:
     """Growing, too, removes a node that is down, with its files."""
     if shrinks and found.lacks_room:
-        raise Failed("the shards stay, because fewer have no room for the data")
+        raise Failed("the shards stay, because fewer cannot hold the data")
     for finding in found.stranded:
         raise Failed(f"the shards stay: {finding}")
 
@@ -334,7 +334,7 @@ class _Scaling:
         plan = self._plan
         await self._send(plan, await answering_port(plan), "SHAPE", *words)
         if self._refusal:
-            raise Failed(f"cannot set the target shape{self._refusal}")
+            raise Failed(f"cannot set the target topology{self._refusal}")
 
     async def _any_moving(self, plan: ClusterPlan) -> bool:
         return any([await is_moving(plan.address_of(port)) for port in plan.node_ports])

@@ -215,7 +215,7 @@ async def reach(address: Address, shape: Shape, reporter: Reporter, stop: trio.E
         except (NotConnected, ConnectionLost, BadView) as error:
             raise Failed(f"{error}. The cluster keeps the target of {shape}, and goes on scaling") from None
         if target is None or (target.shards, target.replicas) != (shape.shards, shape.replicas):
-            raise Failed("another client has changed the target shape")
+            raise Failed("another client has changed the target topology")
         calm = calm + 1 if not target.to_do else 0
         if calm * POLL_INTERVAL_S >= CALM_S:
             reporter.note(f"the cluster has {shape}")

@@ -12,7 +12,7 @@ from node.config.service_parameters import LOCAL_PORT
 
 ROUTER_PORT: Final = 6379
 FOR_CLIENTS: Final = {
-    PROXY_PORT: "plain clients",
+    PROXY_PORT: "non-cluster clients",
     "router-primary-port": "the primary",
     "router-reader-port": "readers",
     "sentinel-port": "Sentinel clients",

@@ -173,7 +173,7 @@ class Upkeep:
             return
         raise Refused(
             f"maxmemory stays until the pod {small[0]['metadata']['name']} has its higher memory limit"
-            f" ({resize_obstacle(small[0]) or 'in progress'}). If its machine is full, make room there, or"
+            f" ({resize_obstacle(small[0]) or 'in progress'}). If its machine is full, free memory there, or"
             " delete the pod so that it moves to another"
         )
 

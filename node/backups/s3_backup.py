@@ -195,7 +195,7 @@ def inspect_backup(store: ObjectStore, url: S3Url, keys: FileKeys) -> ListedBack
         for shard in manifest.shards
         if shard.file not in files or files[shard.file].size_bytes < shard.bytes
     ]
-    problem = f"missing or cut: {', '.join(lost)}" if lost else ""
+    problem = f"missing or truncated: {', '.join(lost)}" if lost else ""
     if manifest.lost_slots and not problem:
         problem = f"lacks slots {manifest.lost_slots}"
     return ListedBackup(url, manifest, manifest.time_ms, manifest.bytes, problem)

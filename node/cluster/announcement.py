@@ -59,7 +59,7 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
     port = port or config.integer("port") or tls_port
     bus_port = config.integer("cluster-port") or port + BUS_PORT_OFFSET
     if not 0 < bus_port <= PORT_MAX:
-        raise StartError(f"port {port} leaves no room for the bus at {bus_port}: set cluster-port")
+        raise StartError(f"port {port} gives the bus the invalid port {bus_port}: set cluster-port")
 
     addresses = addresses_for_members(config)
     try:

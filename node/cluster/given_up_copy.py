@@ -66,7 +66,7 @@ class GivenUpCopy:
             if trouble := await files.keep_copy("-".join(map(str, position))):
                 log.error(
                     "shard %s has gone on without this node's data, and this node follows no primary until it"
-                    " has saved that data: %s. Make room, or restart it without its data files",
+                    " has saved that data: %s. Free disk space, or restart it without its data files",
                     shard_id,
                     trouble,
                 )

@@ -17,7 +17,7 @@ COMMANDS = (
     _bitmap(
         "setbit", 4, "write denyoom",
         keys=(KeySpec("RW access update"),), since="2.2.0", arguments="key:key offset:integer value:integer",
-        complexity="O(1), but for the room that a far offset needs",
+        complexity="O(1), but for the memory that a far offset needs",
         event=KeyEvent("$", "setbit"), retry=False,  # it replies with the old bit
         summary="Sets or clears one bit of a value and returns what it was.",
     ),

@@ -225,7 +225,7 @@ COMMANDS = (
             ),
             _follow(
                 "follow|ticket", 3, _ADMIN, handler=ticket, arguments="ticket:integer", console="terminal",
-                summary="Begins a switch: only this ticket can promote the cluster from now on.",
+                summary="Begins a cutover: only this ticket can promote the cluster from now on.",
             ),
             _follow(
                 "follow|sync", 6, _ADMIN, handler=sync, console="terminal",

@@ -123,7 +123,7 @@ def _advice(monitor: LatencyMonitor) -> Iterator[str]:
         )
     if "eviction-cycle" in monitor.events:
         yield (
-            "Making room for a command was slow: writes arrive faster than keys are evicted. Write less at"
+            "Freeing memory for a command was slow: writes arrive faster than keys are evicted. Write less at"
             " a time, or raise maxmemory."
         )
     if "fast-command" in monitor.events:

@@ -107,7 +107,7 @@ def _budget_complaints(node: ProcessContext) -> Iterator[str]:
     if count := events["evicted_clients"]:
         yield f"{count} clients were closed for their memory: the log names them."
     if count := events["memory_limit_snapshots_abandoned"] + events["memory_limit_backlog_cuts"]:
-        yield f"Snapshots or lagging replicas gave way {count} times: leave more room beside maxmemory."
+        yield f"Snapshots or lagging replicas gave way {count} times: leave more headroom beside maxmemory."
     if count := events["memory_limit_queries_refused"]:
         yield f"{count} queries were refused for their memory: ask for less at once, or raise memory-limit."
     if count := events["memory_limit_syncs_abandoned"]:

@@ -45,7 +45,7 @@ def load(session: Session, args: list[bytes]) -> Reply:
     """SCRIPT LOAD text: replies with the script's digest."""
     _check_leads(session)
     if not session.apply_stream and is_above_limit():
-        raise CommandError("OOM 'memory-limit' leaves no room for scripts: see MEMORY DOCTOR")
+        raise CommandError("OOM 'memory-limit' leaves no headroom for scripts: see MEMORY DOCTOR")
     with Compiling(session, function=False):
         return shard_scripts.keep(session.engine, args[2])
 

@@ -148,7 +148,7 @@ def debug(session: Session, args: list[bytes]) -> Reply:
             return Failure(text)
         case [b"audit"]:
             wrong = audit(node.engine.keyspace)
-            return Failure(f"ERR {len(wrong)} figures are wrong. {wrong[0]}".encode()) if wrong else OK
+            return Failure(f"ERR {len(wrong)} checks have failed. {wrong[0]}".encode()) if wrong else OK
         case [b"reload", *options] if options in ([], [b"nosave"], [b"NOSAVE"]):
             if node.persistence is None:
                 raise CommandError("ERR this process keeps no data: there is nothing to reload")

@@ -143,7 +143,7 @@ COMMANDS = (
     _string(
         "append", 3, "write denyoom fast",
         keys=(KeySpec("RW insert"),), since="2.0.0", arguments="key:key value:string",
-        complexity="O(1) amortized: room is doubled as the value grows",
+        complexity="O(1) amortized: the capacity doubles as the value grows",
         event=KeyEvent("$", "append"), retry=False,
         summary="Adds bytes at the end of a value; creates the key when there is none.",
     ),

@@ -120,7 +120,7 @@ PROCESS_PARAMETERS = (
     Parameter(
         "databases", Integer(1, 16384), 16, runtime=False, compared=True,
         doc="Number of databases for SELECT. In a cluster, use the same value on all nodes and routers;"
-        " cluster clients can select only the spread ones (`spread-databases`).",
+        " cluster clients can select only the sharded ones (`spread-databases`).",
     ),
     Parameter(
         "hz", Integer(0, INT32_MAX, taken=(1, 500)), 10, unit="1/s", compared=False,
@@ -403,7 +403,7 @@ REPLICATION_PARAMETERS = (
         "repl-diskless-load",
         Choice(_DISKLESS_LOAD_WORDS, {"flushdb": "flush-before-load"}), "auto",
         doc="Where a replica puts the snapshot of a full sync. `auto` keeps the old data until the snapshot"
-        " has arrived: it loads the snapshot beside that data if `memory-limit` has room for both, and"
+        " has arrived: it loads the snapshot beside that data if `memory-limit` allows for both, and"
         " otherwise receives it into a file in `dir` first (docs/reference/replication.md). The others are as"
         " in Redis: `disabled` always uses the file, `on-empty-db` uses it if the replica has keys, and"
         " `swapdb` always holds both copies in memory. `flush-before-load` (or `flushdb`) deletes the old"
@@ -509,18 +509,18 @@ CLUSTER_PARAMETERS = (
     ),
     Parameter(
         "spread-databases", DatabaseNumbers(), "", grapevine_only=True,
-        doc="The databases of a cluster that use all shards, such as `1` or `0 2`, or `none`. Each of the"
-        " others is whole: it lives on one shard, where any keys go together (docs/use/endpoints.md). Change"
-        " it with `grapevine database`. Empty: database 0 is spread.",
+        doc="The sharded (spread) databases of a cluster, such as `1` or `0 2`, or `none`. Each of the"
+        " others is unsharded (whole): it lives on one shard, where any keys go together"
+        " (docs/use/endpoints.md). Change it with `grapevine database`. Empty: database 0 is sharded.",
     ),
     Parameter(
         "spread-databases-limit", Integer(1, 1024), 1, runtime=False, grapevine_only=True, compared=True,
-        doc="Only the databases below this number can be spread. Use the same value on all nodes."
+        doc="Only the databases below this number can be sharded (spread). Use the same value on all nodes."
         " `grapevine up`, `apply`, `setup` and the chart give new clusters 16.",
     ),
     Parameter(
         "cluster-databases", Integer(1, 1024), 1, runtime=False, compared=True,
-        doc="While `spread-databases` is empty, the databases below this number are spread, as in Valkey. It"
+        doc="While `spread-databases` is empty, the databases below this number are sharded, as in Valkey. It"
         " also raises `spread-databases-limit`. Use the same value on all nodes and routers.",
     ),
     Parameter(
@@ -611,9 +611,10 @@ FAILOVER_PARAMETERS = (
     ),
     Parameter(
         "failover-patience-ms", Integer(0, 600000), 3000, unit="ms", grapevine_only=True,
-        doc="A pause or cut of up to this length causes no failover and no full sync. A silent primary is"
-        " replaced this much later than `lease-ms` allows. There is no such wait for a process that has"
-        " ended, or with `write-durability quorum` or `fsync`, where a failover loses nothing.",
+        doc="A pause or network partition of up to this length causes no failover and no full sync. A"
+        " silent primary is replaced this much later than `lease-ms` allows. There is no such wait for a"
+        " process that has ended, or with `write-durability quorum` or `fsync`, where a failover loses"
+        " nothing.",
     ),
     Parameter(
         "cluster-node-timeout", Integer(0, INT64_MAX), 15000, unit="ms", compared=False,
@@ -672,8 +673,8 @@ ROUTER_PARAMETERS = (
     ),
     Parameter(
         "router-proxy-address", Endpoint(), "", grapevine_only=True,
-        doc="The `host:port` that the port for plain clients gives as its own in CLUSTER SLOTS, SHARDS and"
-        " NODES, such as that of a load balancer. `router-reader-port` gives the same host. Empty: the"
+        doc="The `host:port` that the port for non-cluster clients gives as its own in CLUSTER SLOTS, SHARDS"
+        " and NODES, such as that of a load balancer. `router-reader-port` gives the same host. Empty: the"
         " address at which the connection arrived (docs/reference/proxy.md).",
     ),
     Parameter(
@@ -684,7 +685,7 @@ ROUTER_PARAMETERS = (
     ),
     Parameter(
         "router-split-batches", _YES_NO, False, grapevine_only=True,
-        doc="In a spread database, the proxy splits a simple transaction by slot (docs/use/endpoints.md), so"
+        doc="In a sharded database, the proxy splits a simple transaction by slot (docs/use/endpoints.md), so"
         " other clients may see a part of it. `no`: it fails with `CROSSSLOT`, like any other with keys of"
         " several slots.",
     ),
@@ -713,7 +714,7 @@ ROUTER_PARAMETERS = (
     Parameter(
         "router-tunnels", _YES_NO, True, grapevine_only=True,
         doc="Carry new clients of the primary and reader endpoints over one connection per node, which is"
-        " faster, and safer in a network cut. `no`: one connection per client.",
+        " faster, and safer in a network partition. `no`: one connection per client.",
     ),
     Parameter(
         "sentinel-port", _PORT, 0, runtime=False, grapevine_only=True,

@@ -58,7 +58,7 @@ PERSISTENCE_PARAMETERS: Final = (
         doc="When the node writes a snapshot to `dbfilename`, as pairs of seconds and changes. `900 1 300"
         " 10` saves after 900 s if there was one change, and after 300 s if there were ten. With any rule the"
         " node also saves at a graceful shutdown. Empty: only on SAVE and BGSAVE. That is the default with"
-        " `--engine memcached`, and in a pod whose volume has no room for two snapshots.",
+        " `--engine memcached`, and in a pod whose volume cannot hold two snapshots.",
     ),
     Parameter(
         "dbfilename", FileName(optional=True), "dump.rdb", runtime=False,

@@ -90,7 +90,7 @@ async def fence(manager: FollowManager, writes_to: str, tickets: Sequence[str] =
         if tickets and found.mode == "following":
             raise ChangeRefused(f"this cluster follows {found.writes_to}, and has no writes to hand over")
         if tickets and found.mode == "none" and ticket in found.tickets:
-            raise ChangeRefused("this switch has been called off")
+            raise ChangeRefused("this cutover has been called off")
         _check_ticket(found, tickets)
         return FollowSetting("fenced", writes_to=writes_to, tickets=_after(found, ticket))
 

@@ -36,7 +36,7 @@ def unseal(sealed: str, masterauth: str) -> bytes:
         return _cipher(masterauth, nonce).decrypt(nonce, data[NONCE_BYTES:], None)
     except InvalidTag:
         raise ValueError(
-            "the source's password was sealed with another masterauth: repeat FOLLOW START"
+            "the source's password was encrypted with another masterauth: repeat FOLLOW START"
         ) from None
 
 

@@ -190,7 +190,7 @@ class MemoryKeeper:
         self._pump.affordable_sessions = budget.connections_max(usage, count, is_refusing=is_refusing)
         if count >= self._pump.affordable_sessions:
             self._relief.warn(
-                "connections", f"memory-limit leaves no room: refusing clients beyond {count} connections"
+                "connections", f"memory-limit leaves no headroom: refusing clients beyond {count} connections"
             )
 
     def _return_leftovers(self) -> None:

@@ -96,7 +96,9 @@ class Reviewer:
         budget = self._gauge.budget
         if budget is None or self._fits(lambda total: budget.may_hold(total, held_bytes, coming_bytes)):
             return True
-        self._relief.warn("buffers", f"memory-limit leaves no room: giving up a buffer of {held_bytes} bytes")
+        self._relief.warn(
+            "buffers", f"memory-limit leaves no headroom: giving up a buffer of {held_bytes} bytes"
+        )
         return False
 
     def may_reply(self, coming_bytes: int, *, is_owed: bool) -> bool:
@@ -162,7 +164,7 @@ class Reviewer:
         return budget.after_script(usage, min(stored_bytes, grown_bytes), given_bytes)
 
     def _give_up_stream(self, budget: Budget, replication: ReplicationManager) -> None:
-        replication.feeder.drop_replicas("memory-limit leaves no room for the effects of a script")
+        replication.feeder.drop_replicas("memory-limit leaves no headroom for the effects of a script")
         replication.cut_backlog(self._engine.effects.log_lag_bytes)
         if not self._fits(lambda total: total < budget.limit_bytes - budget.share_bytes // 2):
             replication.cut_backlog(0)

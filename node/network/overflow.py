@@ -156,7 +156,7 @@ class Overflow:
 
     def _turn_away(self, session: Session) -> None:
         self._pump.count_rejection(session.address)
-        self._pump.close(session, "there is no room for more clients", b"-%b\r\n" % FULL)
+        self._pump.close(session, "there is no capacity for more clients", b"-%b\r\n" % FULL)
 
     def _worth(self, session: Session) -> tuple[int, int]:
         return self._ranks[session], session.active_ms

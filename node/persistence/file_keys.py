@@ -98,7 +98,7 @@ class FileKeys:
 
 def altered(at: int) -> SealError:
     """The error for a file that is truncated or altered from byte `at` on."""
-    return SealError(f"it was cut off or changed at byte {at}, or somewhere in the 256 KB behind it")
+    return SealError(f"it was truncated or changed at byte {at}, or somewhere in the 256 KB behind it")
 
 
 def _own_key(key: bytes, head: bytes) -> bytes:

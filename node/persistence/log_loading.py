@@ -40,7 +40,7 @@ log = logging.getLogger("grapevine.persistence")
 
 _MARK_BYTES: Final = 81
 _LATER_ENTRY: Final = re.compile(rb"(?:\0\0\0\0|\r\n)(?:\*\d+\r\n\$|#gv1 |#TS:)")
-_REPAIR: Final = "redis-check-aof --fix cuts it there"
+_REPAIR: Final = "redis-check-aof --fix truncates it there"
 
 
 @dataclass(frozen=True, slots=True)
@@ -460,7 +460,9 @@ class LogLoader:
         )
         for each, rest in zip(later, rests[1:], strict=True):
             path = self._directory / each.name
-            log.warning("%s was not loaded, because the file before it was cut; it is in %s", path, rest)
+            log.warning(
+                "%s was not loaded, because the file before it was truncated; it is in %s", path, rest
+            )
         return manifest
 
     def _beside(self, file: LogFile) -> Path:

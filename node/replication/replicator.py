@@ -205,7 +205,7 @@ class Replicator:
         if self.session is None:
             self._carry_out(self.link.hurry(self._clock_ms()))
         elif retransmissions(self.session) >= LOST_RETRANSMISSIONS:
-            self._wire.close(self.session, "its packets were lost in a cut that has ended")
+            self._wire.close(self.session, "its packets were lost in a network partition that has ended")
 
     def on_close(self, session: Session) -> bool:
         """Handles the end of a pump session. Returns True if it was the link to our primary."""

@@ -52,7 +52,7 @@ class SyncFile:
         """`may_use_memory`: a file system that keeps its files in RAM will do."""
         await self._blocking(self._file.create)
         if not may_use_memory and await self._blocking(self._file.is_in_memory):
-            raise OSError(errno.ENOMEM, "its file system is in memory, which has no room for it")
+            raise OSError(errno.ENOMEM, "its file system is in memory, which has no headroom for it")
 
     async def write_some(self) -> bool:
         """Writes what is queued. Returns True once the whole snapshot is on the disk."""

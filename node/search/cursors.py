@@ -67,8 +67,8 @@ class Cursors:
             held_bytes = sum(each.memory.held_bytes for each in (cursor, *self._open.values()))
             if len(self._open) >= CURSORS_MAX or 0 < QUERIES.limit_bytes < 2 * held_bytes:
                 raise CommandError(
-                    f"ERR no room for another cursor beside {len(self._open)} open ones: read them to their"
-                    " end, delete them with FT.CURSOR DEL, or narrow the query"
+                    f"ERR no capacity for another cursor beside {len(self._open)} open ones: read them to"
+                    " their end, delete them with FT.CURSOR DEL, or narrow the query"
                 )
             id = secrets.randbelow(2**53 - 1) + 1  # exact in JavaScript
         cursor.ends_s = time.monotonic() + cursor.idle_ms / 1000

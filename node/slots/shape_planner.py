@@ -232,7 +232,7 @@ def next_step(nodes: Sequence[PlannedNode], shape: Shape, *, settled: bool = Fal
         there = min(shape.shards, sum(bool(node.slots) for node in nodes))
         if 0 < len(staying) < there:
             return ShapeStep(
-                missing=missing, waiting_for="more nodes that stay, or a shape with fewer shards"
+                missing=missing, waiting_for="more nodes that stay, or a topology with fewer shards"
             )
         shape = Shape(max(1, there, len(staying) // (1 + shape.replicas)), shape.replicas)
     primaries = primaries_of(nodes, shape)

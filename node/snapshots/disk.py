@@ -146,7 +146,7 @@ class Files:
             if error.errno not in NO_ROOM:
                 raise
             self.link(source, target)
-            log.warning("no room to copy %s: do not write to it until the log is rewritten", source)
+            log.warning("no free space to copy %s: do not write to it until the log is rewritten", source)
 
     def copy_end(self, path: Path, begin: int, target: Path) -> None:
         """Copies the file from byte `begin` on into the new file `target`."""

@@ -143,7 +143,7 @@ def test_a_running_machine_is_drained_replaced_and_removed(site):
 
     site.start(D)
     assert "no slots are on" in site.run("status")
-    assert "wanted shape" in site.run("rebalance --use-empty", status=1)
+    assert "return to its target" in site.run("rebalance --use-empty", status=1)
     with site.application(Harm.NONE, first=A):
         assert "warning" not in site.run(f"remove {A}", at=A)
         assert site.hosts("primary") == {B: 1, C: 1, D: 1}

@@ -261,7 +261,7 @@ def test_in_a_terminal_it_outlives_the_member_that_it_asked_first(tmp_path):
         with AttachedProcess(argv, stdout=its_end, cwd=HERE, env=os.environ | {"TERM": "xterm"}) as process:
             wait_until(lambda: shows("3 members"), within_s=60)
             os.kill(pid, signal.SIGKILL)
-            wait_until(lambda: shows("2 members") and shows(f"no figures from 127.0.0.1:{port}"))
+            wait_until(lambda: shows("2 members") and shows(f"no metrics from 127.0.0.1:{port}"))
             process.send_signal(signal.SIGINT)
             wait_until(lambda: shows("\x1b[?25h"), "the cursor is back")
     assert process.returncode == 0

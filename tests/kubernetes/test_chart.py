@@ -415,10 +415,14 @@ def test_strict_clients_and_helm_test_accept_the_generated_secrets(tmp_path: Pat
 @pytest.mark.parametrize(
     ("values", "first_port", "told"),
     [
-        ("shards=3", 6379, "If you make database 0 whole, cluster clients"),
-        ("config.spread-databases=0 1", 6379, "If you make database 0 whole, cluster clients"),
-        ("config.spread-databases=1", 6378, "Database 0 is whole, so cluster clients"),
-        ("architecture=proxy,config.spread-databases=none", 6379, "Database 0 is whole, so cluster clients"),
+        ("shards=3", 6379, "If you make database 0 unsharded (whole), cluster clients"),
+        ("config.spread-databases=0 1", 6379, "If you make database 0 unsharded (whole), cluster clients"),
+        ("config.spread-databases=1", 6378, "Database 0 is unsharded (whole), so cluster clients"),
+        (
+            "architecture=proxy,config.spread-databases=none",
+            6379,
+            "Database 0 is unsharded (whole), so cluster clients",
+        ),
         ("dropIn=true", 6379, ""),
         ("architecture=replication", 6379, ""),
     ],

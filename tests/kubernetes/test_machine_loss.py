@@ -100,7 +100,7 @@ def test_fewer_machines_install_and_hear_what_they_cannot_survive(space, machine
     notes = space.install(
         "dropIn=true", options=(f"--set-json=affinity.nodeAffinity={json.dumps(required)}",)
     )
-    assert "only if its pods find room on three machines" in notes
+    assert "only if its pods fit on three machines" in notes
 
     space.wait_ready()
     said = space.helm_test()

@@ -163,7 +163,7 @@ def test_a_taken_port_is_one_clear_line(tmp_path: Path, capsys: pytest.CaptureFi
 @pytest.mark.parametrize(
     ("words", "text"),
     [
-        (["--port", "60000"], "port 60000 leaves no room for the bus at 70000: set cluster-port"),
+        (["--port", "60000"], "port 60000 gives the bus the invalid port 70000: set cluster-port"),
         (["--port", "0"], "--port 0"),
         (["--join", "nonsense"], "--join nonsense: write it as host:port"),
         (["--join", "h:70000"], "--join h:70000"),

@@ -1,6 +1,6 @@
 # The guide is docs/operate/kubernetes.md. The chart refuses unknown values and values that contradict each other.
 
-# cluster      shards with replicas: port 6379 for cluster clients, 6378 for plain ones
+# cluster      shards with replicas: port 6379 for cluster clients, 6378 for non-cluster clients
 # proxy        the same cluster behind proxying routers, for any Redis client
 # replication  one primary with replicas, and primary, reader and Sentinel endpoints
 # standalone   one node
@@ -8,7 +8,7 @@
 # manage       the ElastiCache API, which creates clusters in this namespace
 architecture: cluster
 # Replaces one Redis (docs/reference/drop-in.md): `proxy` with one shard, which looks like a stand-alone server.
-# Every database is whole, and snapshots and eviction have Redis's defaults. Only for a new release.
+# Every database is unsharded (whole), and snapshots and eviction have Redis's defaults. Only for a new release.
 dropIn: false
 shards: null # cluster and proxy: 3, or 1 with dropIn. For memcached, the number of nodes: 3
 replicasPerShard: null # cluster and proxy: 1. replication: 2
@@ -62,12 +62,12 @@ router:
 # Each member always has a volume for its identity and votes.
 # A later change of size, storageClass, labels or annotations takes extra steps: "More memory and larger volumes" in the guide.
 persistence:
-  # null   nodes save by Redis's rules, if their volumes have room for two snapshots. With dropIn, it means true
+  # null   nodes save by Redis's rules, if their volumes can hold two snapshots. With dropIn, it means true
   # true   they save by `save`, and refuse writes if that fails
   # false  only the last copy of a shard saves, when its pod ends
   enabled: null
   save: null # when enabled, the snapshot rule as seconds and changes: 60 1, or Redis's with dropIn
-  size: "" # of each node: room for two snapshots, or for one with false. With true: 2Gi, and it needs twice maxmemory. Of the manager: 20Gi
+  size: "" # of each node: space for two snapshots, or for one with false. With true: 2Gi, and it needs twice maxmemory. Of the manager: 20Gi
   storageClass: ""
   labels: {}
   annotations: {}

@@ -1,5 +1,5 @@
 # Generated from deploy/helm/grapevine by `python -m deploy.helm.export`.
-# A terminating pod reads the StatefulSet's replica count, to distinguish scaling in from a restart. The ConfigMap states the shape.
+# A terminating pod reads the StatefulSet's replica count, to distinguish scaling in from a restart. The ConfigMap states the topology.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

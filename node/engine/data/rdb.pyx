@@ -785,7 +785,7 @@ cdef inline Py_ssize_t _waiting_bytes(_EncodingSink sink) noexcept:
 cdef inline int _review_growth(_EncodingSink sink, Py_ssize_t before_bytes) except -1:
     cdef Py_ssize_t waiting_bytes = _waiting_bytes(sink)
     if waiting_bytes // REVIEW_STEP_BYTES > before_bytes // REVIEW_STEP_BYTES and not may_hold(waiting_bytes, waiting_bytes):
-        _overrun(sink, "memory-limit leaves no room for more")
+        _overrun(sink, "memory-limit leaves no headroom for more")
     return 0
 
 
@@ -943,7 +943,7 @@ cdef class _OverflowSink(_EncodingSink):
         # A file system in RAM counts against memory-limit.
         is_due = self.written_bytes // REVIEW_STEP_BYTES > before_bytes // REVIEW_STEP_BYTES
         if is_due and not may_hold(self.written_bytes, 0):
-            _overrun(self, "memory-limit leaves no room for its file")
+            _overrun(self, "memory-limit leaves no headroom for its file")
         return 0
 
 

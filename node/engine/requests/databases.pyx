@@ -45,7 +45,7 @@ cdef bint is_foreign(Call call, Span name) except -1:
 
 
 cdef bytes whole_refusal(Call call, bytes beginning, int number):
-    return b"%b database %d is whole (on one shard), and only for plain clients: %b" % (
+    return b"%b database %d is whole (on one shard), and only for non-cluster clients: %b" % (
         beginning, number, call.engine.plain_clients_hint
     )
 

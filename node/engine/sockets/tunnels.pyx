@@ -284,7 +284,7 @@ cdef class Tunnel:
 
         for session in leavers:
             if session is not None:
-                self._pump.drop_given_up(session, "it has left while a cut held its requests")
+                self._pump.drop_given_up(session, "it has left while a network partition held its requests")
                 self._kept.append(session)
         self._kept_until_ms = self._multiplexer.now_ms + KEPT_MS
         return 0

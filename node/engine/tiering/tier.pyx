@@ -411,7 +411,7 @@ cdef class Tier(BaseTier):
         cdef Verdict verdict
         while entry != NULL and is_cold(entry):
             if copy == NULL and self._is_overdrawn():
-                raise UnreadableValue(b"OOM the value is on disk, and no other value can move there to make room for it", entries.changes)
+                raise UnreadableValue(b"OOM the value is on disk, and no other value can move there to free memory for it", entries.changes)
             if copy == NULL and not entries.applying and self._is_above(self.engine.evictor.limit_bytes):
                 if self.engine.evictor.room_refusal(entry_cold(entry).record_bytes) is not None:
                     raise UnreadableValue(b"OOM this command's values are on disk, and do not fit below 'memory-limit'", entries.changes)

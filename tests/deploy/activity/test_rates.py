@@ -79,7 +79,7 @@ def test_the_time_of_a_poll_is_no_load_of_its_user(infos, usec_s):
 
 def test_a_silent_member_is_named():
     before, now = (Poll({A: counts(at_s)}, {B: "refused"}) for at_s in (1, 2))
-    assert activity_between(before, now, {}).notes == [f"no figures from {B}: refused"]
+    assert activity_between(before, now, {}).notes == [f"no metrics from {B}: refused"]
 
 
 @pytest.mark.parametrize(

@@ -73,7 +73,7 @@ async def test_a_lockout_is_foreseen_and_old_harm_is_not_repeated(address, monke
     for values, text in (
         ({"client-allow": "10.0.0.0/24"}, ""),
         ({"client-allow": "10.1.0.0/16"}, "lacks 10.0.0.9"),
-        ({"maxclients": "1"}, "no room for new connections"),
+        ({"maxclients": "1"}, "at its connection limit"),
         ({"min-replicas-to-write": "1"}, "refuse all writes"),
     ):
         assert [text in each.text for each in await check_parameters(members, values)] == [True] * bool(text)

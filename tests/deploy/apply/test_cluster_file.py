@@ -152,7 +152,7 @@ def test_the_file_and_the_password_may_come_from_any_editor(encoding):
         ({"witnesses": ["10.0.0.1"]}, "in both machines and witnesses"),
         ({"nodes": 1}, "need 6 nodes, and the machines have 3"),
         ({"port": 0}, "port 0: choose 1 to"),
-        ({"port": 60000}, "no room for its bus"),
+        ({"port": 60000}, "too high for its bus"),
         ({"router-port": 17001}, "collides"),
         ({"port": 6401, "routers": 2}, ": routers 2: they need the ports"),
         ({"app-port": 6000}, "name one in app-hosts"),

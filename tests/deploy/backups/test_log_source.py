@@ -320,7 +320,7 @@ def test_a_node_that_is_still_loading_is_not_saved_and_must_not_fill_the_memory(
     monkeypatch.setattr(log_source, "is_guest", lambda: False)
     monkeypatch.setattr(log_source, "find_container", lambda: container)
     monkeypatch.setattr(log_source, "PROCESS_BYTES", 0)
-    with pytest.raises(Failed, match="has no room"), open_source([log], None, Progress()):
+    with pytest.raises(Failed, match="lacks the memory"), open_source([log], None, Progress()):
         pass
     assert container.free_bytes == -1
 
@@ -331,7 +331,7 @@ def test_a_log_is_not_loaded_at_the_cost_of_the_nodes_memory(log: Path, monkeypa
     (log / "appendonly.aof.manifest").write_text(f"file base.rdb seq 1 type b\n{LINES}")
     monkeypatch.setattr(log_source, "is_guest", lambda: is_guest)
     monkeypatch.setattr(log_source, "_save", AsyncMock(side_effect=Failed("it begins to load")))
-    for lack_bytes, text in ((1, "has no room"), (0, "it begins to load")):
+    for lack_bytes, text in ((1, "lacks the memory"), (0, "it begins to load")):
         room_bytes = PROCESS_BYTES + 100 - lack_bytes
         container = Mock(
             free_bytes=room_bytes + 99 * is_guest, **{"spare_bytes.return_value": room_bytes * is_guest}

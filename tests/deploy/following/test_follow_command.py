@@ -85,7 +85,7 @@ def test_moving_in_from_a_server_loses_no_acknowledged_write(name, new, follow):
         wait_until(lambda: ask(replica.port, "INFO replication")["master_link_status"] == "up")
         with losing_nothing(EndpointClient(at(old.port)), ClusterClient([at(new)])):
             assert "in sync" in follow(new, url(old.port))
-            assert "no way back" in follow(new, "--finish")
+            assert "A rollback needs" in follow(new, "--finish")
         with pytest.raises(redis.ResponseError, match="NOREPLICAS"):  # as after a failover by Sentinel
             ask(replica.port, "REPLICAOF NO ONE; SET late 1")
 
@@ -106,7 +106,7 @@ def test_a_server_takes_the_writes_back_until_it_is_released(tmp_path, follow):
         ask(old.port, "SET other 1; ACL SETUSER app on >secret", db=3)
         follow(group.primary, url(old.port))
         wait_until(lambda: b"app" in ask(group.primary, "ACL USERS"))
-        assert "the way back is open" in follow(group.primary, "--finish")
+        assert "a rollback is possible" in follow(group.primary, "--finish")
         wait_until(lambda: ask(old.port, "INFO replication")["master_link_status"] == "up")
         with losing_nothing(EndpointClient(at(group.primary)), EndpointClient(at(old.port))):
             follow(group.primary, url(old.port), "--back")
@@ -134,7 +134,7 @@ def test_a_second_region_takes_over_and_the_first_returns_as_follower(tmp_path, 
         assert up(first).returncode == 0
         with losing_nothing(ClusterClient([at(new)]), ClusterClient([at(old)])):
             follow(old, url(new), "--replace")
-            assert "the way back is open" in follow(old, "--finish")
+            assert "a rollback is possible" in follow(old, "--finish")
         assert ask(first.port, "GET early") == b"1"
         follow(old, url(new), "--release")
         assert f"sends writers to {at(old)}" in follow(new)

@@ -181,7 +181,7 @@ def test_a_bridge_spares_other_data_and_goes_on_after_a_failure(cluster, new, fo
         ask(stranger.port, "SET own 1")
         assert "lost its data" in follow(new, url(stranger.port), *back, status=1)
         ask(cluster.proxy_port, "RPUSH jobs a", db=1)
-        assert "no switch has fenced" in follow(new, url(stranger.port), *back, status=1)
+        assert "no cutover has fenced" in follow(new, url(stranger.port), *back, status=1)
         assert "--through" in follow(new, url(old.port), "--back", status=1)
         with monkeypatch.context() as patch:
             patch.setattr(bridging, "switch", first_only)

@@ -55,7 +55,7 @@ def test_a_user_that_is_not_copied_whole_stops_the_switch(new, follow):
         assert "keeps users that the source lacks: revoked" in said
         assert "[user:tenant]" in said
         assert "'app'" not in said
-        assert "stops the switch" in follow(new, url(old.port))
+        assert "stops the cutover" in follow(new, url(old.port))
         wait_until(lambda: logs_in(new, "app", "one"))
         ask(old.port, "ACL SETUSER app resetpass >two")
         wait_until(lambda: logs_in(new, "app", "two"))

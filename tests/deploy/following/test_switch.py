@@ -175,7 +175,7 @@ def test_an_old_redis_gets_a_way_back_only_if_it_can_load_the_snapshot(two, name
     b, c, run = two
     with Peer(name=name) as a:
         run(b, url(a.port))
-        assert "the way back is open" in run(b, "--finish")
+        assert "a rollback is possible" in run(b, "--finish")
         ask(b, "SET later 1")
         wait_until(lambda: ask(a.port, "INFO replication")["master_link_status"] == "up")
         run(b, url(a.port), "--back", "--no-way-back")
@@ -217,7 +217,7 @@ def test_a_source_with_a_password_and_a_replica_has_a_way_back_from_an_open_clus
         wait_until(lambda: "online" in str(mine("INFO replication")))
         assert "without one" in run(b, source, "--check")
         run(b, source)
-        assert "the way back is open" in run(b, source, "--finish")
+        assert "a rollback is possible" in run(b, source, "--finish")
         ask(b, "SET later 1")
         wait_until(lambda: mine("INFO replication")["master_link_status"] == "up" and mine("GET later"))
         wait_until(lambda: "online" in str(mine("INFO replication")))
@@ -259,7 +259,7 @@ def test_a_move_from_sentinel_has_a_way_back_and_one_writable_side(two, removed)
             run(b, source)
             if removed:
                 ask(sentinel.port, "SENTINEL REMOVE old")
-            assert "the way back is open" in run(b, source, "--finish")
+            assert "a rollback is possible" in run(b, source, "--finish")
             ask(b, "SET later 1")
             wait_until(lambda: mine("INFO replication")["master_link_status"] == "up" and mine("GET later"))
             if removed:

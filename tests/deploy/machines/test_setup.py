@@ -94,9 +94,9 @@ def test_only_a_new_cluster_gives_its_members_a_login_of_their_own(tmp_path):
         ("--set appendfilename=\udcff", "cannot hold the value"),
         ("--set router-proxy-port=7000", "has that port"),
         ("--set spread-databases=1", "grapevine config set"),
-        ("--dir new --port 60000", "no room for its bus"),
+        ("--dir new --port 60000", "too high for its bus"),
         ("--dir new --router-port 17001", "collides"),
-        ("--dir new --subnet 10.0.0.0/29", "room for 6 nodes"),
+        ("--dir new --subnet 10.0.0.0/29", "addresses for 6 nodes"),
         ("--dir .", "has other files"),
     ],
 )

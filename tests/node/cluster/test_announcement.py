@@ -35,7 +35,7 @@ def test_ports_and_address_are_those_that_were_asked_for(kind: str) -> None:
     mapped = announced(config(*settings, "cluster-port=17005"), kind)
     assert (mapped.host, mapped.port, mapped.bus_port) == ("10.1.2.3", 1, 2)
     assert mapped.bind_port == 17005, "where it listens is not what it tells"
-    with pytest.raises(StartError, match="leaves no room"):
+    with pytest.raises(StartError, match="the invalid port"):
         announced(config("port=60000"), kind)
 
 

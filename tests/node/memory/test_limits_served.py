@@ -213,7 +213,7 @@ def test_temporary_results_and_large_strings_stay_below_the_limit(tmp_path):
             attempt(line)
         assert client.integer(b"SCARD", b"t") == 160_000
         scripts = (b"return %d --%b" % (number, b"x" * (MB // 4)) for number in range(400))
-        with pytest.raises(CommandRefused, match="no room for scripts"):
+        with pytest.raises(CommandRefused, match="no headroom for scripts"):
             all(client.ask([encode_command(b"SCRIPT", b"LOAD", script)]) for script in scripts)
         assert status_bytes(server, "VmHWM") < 128 * MB
 

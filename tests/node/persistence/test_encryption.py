@@ -121,9 +121,9 @@ def test_files_that_do_not_open_end_the_start_and_stay(tmp_path: Path, key_file:
         for setting, bad, why in (
             ("encryption-key-file=", good, "encryption-key-file is not set"),
             (f"encryption-key-file={other}", good, "encryption-key-file lacks that one"),
-            (right, good[:-1], "it was cut off or changed at byte"),
-            (right, good[:10], "it was cut off or changed at byte 0"),
-            (right, flipped, "it was cut off or changed at byte"),
+            (right, good[:-1], "it was truncated or changed at byte"),
+            (right, good[:10], "it was truncated or changed at byte 0"),
+            (right, flipped, "it was truncated or changed at byte"),
         ):
             file.write_bytes(bad)
             node.settings = (setting,)

@@ -99,7 +99,7 @@ def test_damage_is_told_with_its_place(tmp_path: Path) -> None:
     record_bytes = 144
     for bad in (good[:-1], good[: HEAD_BYTES + 150], flipped(good, 250)):
         path.write_bytes(bad)
-        with pytest.raises(SealError, match="cut off or changed at byte") as caught:
+        with pytest.raises(SealError, match="truncated or changed at byte") as caught:
             read(files(OLD), path)
         assert caught.value.filename == str(path)
         assert path.read_bytes() == bad
@@ -123,7 +123,7 @@ def test_small_files_are_sealed_as_a_whole() -> None:
     assert b"x" * 16 not in made
     assert keys.open(made) == content
     assert keys.open(content) == content
-    with pytest.raises(SealError, match="cut off"):
+    with pytest.raises(SealError, match="truncated"):
         keys.open(made[:-1])
     newer = bytearray(made)
     newer[8] = 2

@@ -121,7 +121,7 @@ def test_cycles_are_events_of_their_own(ours: Ours) -> None:
     doctor = ours.value(b"LATENCY", b"DOCTOR")
     assert isinstance(doctor, bytes)
     assert b"active expiry" in doctor
-    assert b"Making room" in doctor
+    assert b"Freeing memory" in doctor
 
 
 @pytest.mark.parametrize(

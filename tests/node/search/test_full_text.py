@@ -247,7 +247,7 @@ async def test_forgotten_cursors_are_bounded(nursery, tmp_path) -> None:
     address = await fill((await start_node(nursery, tmp_path))[1])
     aggregate = "FT.AGGREGATE i * WITHCURSOR COUNT 1"
     cursors = [(await send(address, aggregate))[1] for _ in range(CURSORS_MAX)]
-    assert "no room for another cursor" in (await send(address, aggregate)).text
+    assert "no capacity for another cursor" in (await send(address, aggregate)).text
     assert await send(address, f"FT.CURSOR DEL i {cursors[0]}") == b"OK"
     assert (await send(address, aggregate))[1] > 0
 

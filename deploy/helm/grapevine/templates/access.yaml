@@ -8,7 +8,7 @@ kind: ServiceAccount
 {{- end }}
 {{- if $layout.hasRole }}
 ---
-# A terminating pod reads the StatefulSet's replica count, to distinguish scaling in from a restart. The ConfigMap states the shape.
+# A terminating pod reads the StatefulSet's replica count, to distinguish scaling in from a restart. The ConfigMap states the topology.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 {{ include "grapevine.metadata" (dict "root" . "suffix" "-scaling") }}
