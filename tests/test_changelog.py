@@ -5,11 +5,13 @@ from datetime import date
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 from node.version import GRAPEVINE_VERSION
 
 ROOT = Path(__file__).resolve().parents[1]
-SECTIONS = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1:]
+OLDER = sorted(ROOT.glob("changelogs/*.md"), key=lambda path: Version(path.stem), reverse=True)
+SECTIONS = [each for path in (ROOT / "CHANGELOG.md", *OLDER) for each in path.read_text().split("\n## ")[1:]]
 RELEASED = re.compile(r"(?P<version>[\d.]+) \((?P<date>[\d-]{10}), commit (?P<commit>[0-9a-f]{8})\)")
 LEAD = re.compile(
     r".+\n\n### Before you upgrade\n\n\*\*Upgrade urgency: (?P<urgency>high|moderate|low)\.\*\* \w"
@@ -45,3 +47,11 @@ def test_a_version_has_the_usual_headings_in_their_order(section: str) -> None:
     headings = re.findall(r"^### (.+)", section, re.MULTILINE)
     assert headings[:2] == HEADINGS[:2]
     assert headings == [each for each in HEADINGS if each in headings]
+
+
+def test_the_changelog_has_two_versions_whose_steps_begin_with_those_for_everybody() -> None:
+    """Older versions move to changelogs/."""
+    sections = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1:]
+
+    first_groups = [re.search(r"^#### (.+)", each, re.MULTILINE)[1] for each in sections]
+    assert first_groups == ["Every installation"] * 2

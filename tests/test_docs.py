@@ -14,6 +14,7 @@ from node.monitoring.info_metrics import BUDGET_GAUGES
 
 ROOT = Path(__file__).resolve().parents[1]
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+OUTSIDE_THE_MANUAL = [*ROOT.glob("*.md"), *ROOT.glob("changelogs/*.md")]
 PAGES = [path for path in DOCUMENTS if path.name != "README.md"]
 SOURCES = (
     "client/",
@@ -111,7 +112,7 @@ def test_nobody_is_sent_to_a_package_that_is_not_ours(existing: tuple[set[str], 
     assert found == []
 
 
-@pytest.mark.parametrize("document", sorted({*DOCUMENTS, *ROOT.glob("*.md")}), ids=lambda path: path.name)
+@pytest.mark.parametrize("document", sorted({*DOCUMENTS, *OUTSIDE_THE_MANUAL}), ids=lambda path: path.name)
 def test_headings_that_a_document_links_to_exist(document: Path) -> None:
     linked = ANCHOR.findall(document.read_text())
     lost = [f"{name}#{anchor}" for name, anchor in linked if anchor not in anchors(document, name)]

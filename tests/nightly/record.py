@@ -27,7 +27,7 @@ class Entry:
 
     Attributes:
         code: a digest of its folders and of what it reads. With another, it begins afresh.
-        release: the number of versions in the changelog when it began.
+        release: the number of versions in the changelogs when it began.
         commits: those of all tries, because a later try leaves out the test files that have passed.
         tests: a digest of its tests. With another, only the changed test files run again.
     """
@@ -116,7 +116,8 @@ class Record:
         return self._digest(step.folders or _PRODUCT) + self._digest(step.reads)
 
     def _release(self) -> int:
-        return (self._root / "CHANGELOG.md").read_text().count("\n## ")
+        files = [self._root / "CHANGELOG.md", *self._root.glob("changelogs/*.md")]
+        return sum(file.read_text().count("\n## ") for file in files)
 
     def _digest(self, paths: tuple[str, ...]) -> str:
         """Of these files as they are now, committed or not."""

@@ -169,7 +169,7 @@ async def test_a_step_is_due_when_what_it_follows_has_changed(checkout, logs):
     due["core"] = due["gate"] = "the product changed"
     assert due_after("node/server.py") == due
     assert due_after("CHANGELOG.md", "\n## 1" * (RELEASES_MAX - 1)) == due
-    assert due_after("CHANGELOG.md", "\n## 1" * RELEASES_MAX)["console"] == "3 releases ago"
+    assert due_after("changelogs/0.md", "\n## 0")["console"] == "3 releases ago"
     assert due_after("console/page.js")["console"] == "its folders changed"
 
     record = Record(logs, checkout)
