@@ -29,7 +29,7 @@ class Address(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class EndpointPorts:
-    """Ports of the router of a group without cluster mode, 0 for none: docs/use/endpoints.md."""
+    """Ports of the router of a group without cluster mode, 0 for none: docs/use/replication-groups.md."""
 
     primary: int = 0
     reader: int = 0

@@ -40,7 +40,7 @@ NOT_SPLIT: Final = (
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Makes a database sharded (spread) or unsharded (whole), with its keys. Its clients wait meanwhile,"
-        " and the other databases are served. See docs/use/endpoints.md."
+        " and the other databases are served. See docs/use/databases.md."
     )
     actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True, parser_class=Parser)
 

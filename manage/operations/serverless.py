@@ -1,6 +1,6 @@
 """Serverless caches: one address for any client, and as many node groups behind it as data and load need.
 
-Such a cache is a sharded group with a proxying router (docs/use/endpoints.md), TLS, and bounds
+Such a cache is a sharded group with a proxying router (docs/use/proxy-mode.md), TLS, and bounds
 between which it scales.
 """
 

@@ -488,7 +488,7 @@ DURABILITY_PARAMETERS = (
 CLUSTER_PARAMETERS = (
     Parameter(
         "zone", _TEXT, "", alias="availability-zone", grapevine_only=True, not_shared=OWN_VALUE,
-        doc="Failure domain of this node, such as a rack (docs/use/endpoints.md).",
+        doc="Failure domain of this node, such as a rack (docs/operate/scaling.md).",
     ),
     Parameter(
         "machine", _TEXT, "", grapevine_only=True, not_shared=OWN_VALUE,
@@ -511,7 +511,7 @@ CLUSTER_PARAMETERS = (
         "spread-databases", DatabaseNumbers(), "", grapevine_only=True,
         doc="The sharded (spread) databases of a cluster, such as `1` or `0 2`, or `none`. Each of the"
         " others is unsharded (whole): it lives on one shard, where any keys go together"
-        " (docs/use/endpoints.md). Change it with `grapevine database`. Empty: database 0 is sharded.",
+        " (docs/use/databases.md). Change it with `grapevine database`. Empty: database 0 is sharded.",
     ),
     Parameter(
         "spread-databases-limit", Integer(1, 1024), 1, runtime=False, grapevine_only=True, compared=True,
@@ -526,7 +526,7 @@ CLUSTER_PARAMETERS = (
     Parameter(
         "replication-group", _YES_NO, False, runtime=False, grapevine_only=True, per_process=True,
         doc="Run as a member of a replication group, which fails over like a cluster but looks like a"
-        " stand-alone Redis (docs/use/endpoints.md). Ignored with `cluster-enabled`.",
+        " stand-alone Redis (docs/use/replication-groups.md). Ignored with `cluster-enabled`.",
     ),
     Parameter(
         "cluster-announce-ip", _TEXT, "", not_shared=OWN_VALUE,
@@ -685,7 +685,7 @@ ROUTER_PARAMETERS = (
     ),
     Parameter(
         "router-split-batches", _YES_NO, False, grapevine_only=True,
-        doc="In a sharded database, the proxy splits a simple transaction by slot (docs/use/endpoints.md), so"
+        doc="In a sharded database, the proxy splits a simple transaction by slot (docs/use/databases.md), so"
         " other clients may see a part of it. `no`: it fails with `CROSSSLOT`, like any other with keys of"
         " several slots.",
     ),

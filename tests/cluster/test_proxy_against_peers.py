@@ -70,7 +70,7 @@ def test_each_search_command_has_requests():
 
 def test_the_manual_lists_the_refusals_of_a_whole_database():
     page = (Path(__file__).parents[2] / "docs/reference/databases.md").read_text()
-    section = page.partition("## What a whole database refuses")[2].partition("\n## ")[0]
+    section = page.partition("## What an unsharded database refuses")[2].partition("\n## ")[0]
     _heading, *requests = re.findall(r"^\| (.+?) \|", section, re.MULTILINE)
     assert requests == [each.request for each in REFUSALS]
 

@@ -161,7 +161,7 @@ def test_from_one_machine_to_three_and_back(site, request, has_password):
         assert "configuration are not copied (jobs)" in copied
         station.succeeds("redis-cli namespace set jobs PREFIX jobs: EVICT no")
 
-        (forth,) = blocks("three-machines", "Switch")
+        (forth,) = blocks("three-machines", "Cut over")
         if not has_password:
             assert "would be locked out" in station.run(forth, check=False)
             station.run(*blocks("three-machines", "Without a password"))
@@ -178,7 +178,7 @@ def test_from_one_machine_to_three_and_back(site, request, has_password):
         )
         station.succeeds("redis-cli acl setuser late on '>secret' '~*' +@all")
 
-        copy_back, back, old_port = blocks("three-machines", "Go back")
+        copy_back, back, old_port = blocks("three-machines", "Roll back")
         station.run(copy_back)
         if has_password:
             station.succeeds("redis-cli acl setuser default '>NEW'")
@@ -213,7 +213,7 @@ def test_up_and_status_warn_about_a_remote_node(station):
 
 def way_back_with_socket_and_tls():
     """Its blocks, with the changes that the page's table asks for."""
-    found = blocks("three-machines", "Go back")
+    found = blocks("three-machines", "Roll back")
     page = (PAGES / "three-machines.md").read_text()
     for old, new in re.findall(r"^\| (?:either|a socket|TLS) \| `(.*)` \| `(.*)` \|$", page, re.MULTILINE):
         found = [each.replace(old, new) for each in found]
@@ -264,7 +264,7 @@ def test_an_application_keeps_its_socket_and_its_tls_port(site, request):
             cluster_file("three-machines", "With a Unix socket or TLS").replace("redis.conf", "inside.conf")
         )
         station.run(f"chown daemon: {from_outside}\n{APPLY}")
-        switch(*blocks("three-machines", "Switch"))
+        switch(*blocks("three-machines", "Cut over"))
         assert "PONG" not in station.run("redis-cli -p 6443 --tls --cacert ca.crt ping", check=False)
         assert STAND_IN or station.run(f"stat -c '%U %G %a' {from_outside}") == "daemon daemon 770\n"
 

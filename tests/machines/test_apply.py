@@ -100,7 +100,7 @@ def test_from_one_redis_to_a_larger_cluster(site):
         assert "1. provision 10.0.0.1" in station.run(f"{APPLY} --dry-run || [ $? = 3 ]")
         assert not (station.home / "cluster").exists()
         station.run(*blocks("three-machines", "Copy"))
-        station.run(*blocks("three-machines", "Switch", {"--switch": "--switch --yes"}))
+        station.run(*blocks("three-machines", "Cut over", {"--switch": "--switch --yes"}))
         check()
         assert on_old_host(station, "redis-cli -n 3 dbsize; pgrep --uid redis || true") == "30000\n"
         assert is_settled(station)

@@ -111,7 +111,7 @@ def test_scaling(local):
         for command in commands("scaling", "Autoscaling"):
             with station.serving(command, "shards"):
                 pass
-        want, show, clear = (each[:24] for each in commands("scaling", "The wanted shape"))
+        want, show, clear = (each[:24] for each in commands("scaling", "The target topology"))
         assert [local.ask(want), "6" in local.ask(show), local.ask(clear)] == ["OK", True, "OK"]
         station.run("grapevine scale --shards 2 --replicas 2")
         replica = local.members("replica")[-1]

@@ -8,7 +8,7 @@ from tests.machines.recipes import PAGES, sections
 ELSEWHERE = {
     ("backup", "One file for Redis"): "tests/cluster/test_redis_file.py runs both commands",
     ("elasticache-api", "In Kubernetes"): "tests/kubernetes takes the same steps with its own names",
-    ("monitoring", "Alarms"): "it needs a Kubernetes with the Prometheus Operator",
+    ("monitoring", "Alerts"): "it needs a Kubernetes with the Prometheus Operator",
     ("chaos", "Fault injection"): "it takes over ten minutes; tests/chaos runs short rounds",
     ("chaos", "Hiccups, beside Valkey"): "it takes ten minutes; tests/chaos runs a short round",
     ("compression", "See whether it pays"): "tests/cluster/test_compression.py runs `advise`",
@@ -18,7 +18,7 @@ ELSEWHERE = {
         "Turn it off",
     ): "its size depends on the data; test_full_node.py turns it off",
     ("failover", "Failover"): "an overview; test_one_machine.py runs both commands under other headings",
-    ("failover", "Pauses and cuts"): "one `config set`, which other sections run with other names",
+    ("failover", "Pauses and network partitions"): "one `config set`, which other sections run too",
     ("hit-ratio", "Hit ratio"): "an overview; test_tutorial.py runs `advise`",
     ("memory", "Memory"): "an overview; test_tutorial.py runs these commands with another size",
     ("monitoring", "Status"): "a synopsis",

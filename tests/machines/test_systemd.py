@@ -225,7 +225,7 @@ def test_both_ways_on_from_the_unit_of_the_last_release(host, keeps_cluster):
     assert "grapevine backup" in refusal
     assert host.show("ActiveState", "grapevine-drop-in") == ["failed"]
 
-    host.run(*blocks("systemd", "From the unit of 0.13"))
+    host.run(*blocks("upgrading", "The drop-in's unit of 0.13"))
     if keeps_cluster:
         host.run(*blocks("systemd", "The drop-in"))
         program, job = "up --drop-in", "redis-cli --rdb /tmp/copy.rdb"
@@ -297,7 +297,7 @@ def follow_back(host):
     }  # fmt: skip
     host.run(
         "cd /tmp; export GRAPEVINE_SOURCE_AUTH=secret",
-        *blocks("three-machines", "Go back", values),
+        *blocks("three-machines", "Roll back", values),
         "runuser -u redis -- grapevine down --dir /var/lib/grapevine-drop-in",
     )
 

@@ -1,4 +1,4 @@
-# The base cluster as one server for any client: its routers proxy requests (docs/use/endpoints.md). grapevine-client leads
+# The base cluster as one server for any client: its routers proxy requests (docs/use/proxy-mode.md). grapevine-client leads
 # to the primaries, grapevine-reader to replicas, both on port 6379.
 #   kubectl apply -k deploy/kubernetes/proxy
 apiVersion: kustomize.config.k8s.io/v1beta1
