@@ -171,10 +171,10 @@ class Detector:
         self._arrivals = Arrivals()
         self._probes = Probes(self.members, self.awareness, config, rng, self._send, self._gets_only_pings)
 
-        self._checked_ms: OrderedDict[str, int] = OrderedDict()
-        self._strangers_ms: OrderedDict[str, int] = OrderedDict()
+        self._checked_ms: OrderedDict[str, int] = OrderedDict()  # by member: when its port was last checked
+        self._strangers_ms: OrderedDict[str, int] = OrderedDict()  # by sender: our last greeting
         self._fetch_due_ms = now_ms
-        self._catch_up_left = 0
+        self._catch_up_left = 0  # how many more exchanges the flood needs
         self._routine_news = TokenBucket(ROUTINE_BURST)
         self._flooded_until_ms = 0
         self._voters_busy_until_ms = 0
@@ -191,7 +191,7 @@ class Detector:
         """Counts changes of other members' offsets and epochs, which are too frequent to announce singly."""
         self.vitals_moved: set[str] = set()
         """The members whose vitals have changed. The reader empties the set."""
-        self._stale_accuser = False
+        self._stale_accuser = False  # the message at hand holds an accusation that we have refuted
         self._kept: Callable[[str], bool] = lambda _member: False
 
         self._now_ms = now_ms
@@ -217,9 +217,11 @@ class Detector:
         if self._gossip_due_ms < due_ms and len(self.news):
             due_ms = self._gossip_due_ms
         due_ms = self._probes.next_due_ms(due_ms)
+
         suspicion_ms = self.members.next_due_ms()
         if suspicion_ms is not None and suspicion_ms < due_ms:
             due_ms = suspicion_ms
+
         resend_ms = self.refusals.next_due_ms(REFUSED_RESEND_MS)
         return due_ms if resend_ms is None or resend_ms > due_ms else resend_ms
 
@@ -338,11 +340,15 @@ class Detector:
                 replace(each, offset=-1, status="alive" if each.status == "suspect" else each.status)
                 for each in records
             )
+
         self.merge(records, self.me, now_ms)
+
+        # The merge has queued every member as news, which would count as a flood.
         if len(records) > SMALL_CLUSTER:
             self.news.clear()
             self.news.overflowed = False
             self._catch_up_left = 0
+
         self._arrivals.expect([each.member for each in records], now_ms)
 
     def spread_register(self, news: RegisterNews, now_ms: int) -> None:
@@ -350,6 +356,7 @@ class Detector:
         self._now_ms = max(self._now_ms, now_ms)
         encoded = encode_news(news)
         if len(encoded) > self._room_bytes() // 2:
+            # The receivers fetch it when they see our higher sum of versions.
             news = replace(news, data=None)
             encoded = encode_news(news)
         self._queue(("register", news.name), news, len(encoded), routine=True)
@@ -365,6 +372,7 @@ class Detector:
 
             alive = Alive(record.member, record.incarnation, record.meta)
             if record.member == self.me:
+                # An exchange has no accusers, so the sender stands in for one.
                 reported: MemberClaim = alive
                 if record.status in ("suspect", "dead"):
                     reported = Suspect(self.me, record.incarnation, sender)
@@ -380,16 +388,21 @@ class Detector:
             listed = self.members.get(record.member)
             if listed is None:
                 continue
+
+            # A second-hand offset may be from before the member's restart: see SETTLE_MS.
             reported_no_data = listed.epoch_seen > 0 and listed.offset < 0
-            if record.offset > listed.offset and not (reported_no_data and self._now_ms < self._settled_ms):
+            trusts_own_report = reported_no_data and self._now_ms < self._settled_ms
+            if record.offset > listed.offset and not trusts_own_report:
                 self._note_vitals(listed, record.offset)
             listed.serial = max(listed.serial, record.serial)
 
     def _is_awaited(self, record: MemberRecord) -> bool:
+        """Whether the record is about an awaited member (arrivals.py), and no newer than our own."""
         listed = self.members.get(record.member) if record.member in self._arrivals else None
         return listed is not None and record.incarnation <= listed.incarnation
 
     def _knows(self, record: MemberRecord) -> bool:
+        """A quick test that a record holds nothing new. False only means that it takes the long way."""
         listed = self.members.get(record.member)
         return (
             listed is not None
@@ -409,9 +422,11 @@ class Detector:
         self.leaving = True
         farewell = Left(self.me, self.incarnation)
         self._spread(farewell)
+
         first = [member for member in self.members if member.id in self.voters and member.status in PRESENT]
         rest = [member for member in self.members.all_present() if member not in first]
         self._rng.shuffle(rest)
+
         for member in (first + rest)[:FAREWELLS_MAX]:
             self._out.append(Send(member.meta.bus_address, self.envelope(News(), (farewell,))))
 
@@ -534,6 +549,7 @@ class Detector:
 
     def tick(self, now_ms: int) -> None:
         """Does the work that is due. Drain the socket first, or a waiting reply would count as missed."""
+        # A late timer shows that this process was paused, so the silence of others proves nothing.
         late_ms = now_ms - self.next_due_ms()
         if late_ms > self._stall_ms:
             self._was_paused(late_ms)
@@ -542,14 +558,17 @@ class Detector:
 
         if self._arrivals.gives_up(now_ms):
             self._exchange_due_ms = now_ms  # for the verdicts that we have ignored
+
         for silent in self._probes.tick(now_ms):
             if self._is_excused(silent):
                 continue
             self._changed(self.members.claim(Suspect(silent.id, silent.incarnation, self.me), now_ms))
 
+        # Suspicions that nobody has refuted become verdicts.
         for change in self.members.tick(now_ms, self._kept):
             self._changed(change)
 
+        # Reports of an ended process are datagrams, so they are repeated until the member is dead.
         for member, incarnation in self.refusals.due(now_ms, REFUSED_RESEND_MS):
             listed = self.members.get(member)
             if listed is None or listed.incarnation != incarnation:
@@ -563,11 +582,14 @@ class Detector:
             self._probe_due_ms = self._on_beat(now_ms + self._probe_pause_ms())
             self._probes.next_in_turn(now_ms)
             self._probe_overdue_voters()
+
         if self._reconnect_due_ms <= now_ms:
             self._reconnect_due_ms = self._on_beat(now_ms + self.config.reconnect_interval_ms)
             self._reconnect()
+
         if self._exchange_due_ms <= now_ms:
             self._exchange(now_ms)
+
         if len(self.news) and self._gossip_due_ms <= now_ms:
             self._gossip()
 
@@ -585,6 +607,7 @@ class Detector:
         return member.id in self._arrivals or self._is_excused(member)
 
     def _is_excused(self, silent: Member) -> bool:
+        """Whether we do not accuse this member although it is silent."""
         return self._leaves_to_others(silent) or (self._slow and self._may_be_busy(silent))
 
     def _leaves_to_others(self, silent: Member) -> bool:
@@ -624,12 +647,14 @@ class Detector:
 
     def _exchange(self, now_ms: int) -> None:
         self._exchange_due_ms = self._on_beat(now_ms + self.exchange_pause_ms())
+
         present = self.members.all_present()
         if self._catch_up_left:
             present = self.hubs()
             self._catch_up_left -= 1
         if self._catch_up_left:
             self._plan_catch_up()
+
         if present:
             self._out.append(ExchangeWith(self._rng.choice(present).meta.bus_address))
 
@@ -684,6 +709,7 @@ class Detector:
                 self.answered_late(sender, self._now_ms)
             elif self._slow:  # a plain ping has no probe
                 self.answered(sender, self._now_ms)
+
             if message.busy and (listed := self.members.get(sender)) is not None:
                 listed.busy_ms = self._now_ms
                 listed.refuses = message.refuses
@@ -703,6 +729,7 @@ class Detector:
             if listed is None:
                 return  # its next datagram shows its address
             source = source[0], listed.meta.bus_port
+
         if listed is None:
             self._greet_stranger(envelope.sender, source)
             return
@@ -716,22 +743,26 @@ class Detector:
         self._arrivals.heard_of(listed.id, self._now_ms, started=vitals.incarnation > listed.incarnation)
         self.refusals.contradicted(envelope.sender)  # any packet overrides older evidence of its death
 
+        # Every hop makes the evidence look younger by its time in transit, so the hops are limited.
         if vitals.majority_age_ms >= 0 and vitals.majority_hops < MAJORITY_HOPS_MAX:
             self.majority_there(self._now_ms - vitals.majority_age_ms, vitals.majority_hops + 1)
 
+        # Vitals from an earlier incarnation are outdated.
         if vitals.incarnation >= listed.incarnation:
             stored = vitals.stored_epoch, vitals.stored_offset
-            if (
+            have_moved = (
                 listed.offset != vitals.offset
                 or listed.epoch_seen != vitals.epoch_seen
                 or (listed.stored_epoch, listed.stored_offset) != stored
-            ):
+            )
+            if have_moved:
                 listed.epoch_seen = vitals.epoch_seen
                 listed.stored_epoch, listed.stored_offset = stored
                 self._note_vitals(listed, vitals.offset)
 
         if self._catch_up_left and listed.status is MemberStatus.ALIVE:
             return  # the next exchange delivers whatever we have missed
+
         if vitals.incarnation > listed.incarnation and not listed.behind:
             listed.behind = True  # we missed its alive claim; a probe requests it (`_accusation`)
             self._probes.start(listed, self._now_ms)
@@ -740,6 +771,7 @@ class Detector:
         elif listed.status is MemberStatus.DEAD and self._small and not isinstance(envelope.message, Ack):
             self._probes.start(listed, self._now_ms)  # it refutes now, and not at its turn in `_reconnect`
 
+        # Versions only rise, so a higher sum means that the sender knows a decision that we have missed.
         if vitals.registers_sum > self.registers_sum and self._now_ms >= self._fetch_due_ms:
             wait_ms = self._flood_pause_ms() if self._flooded else pause_ms(len(self.members))
             self._fetch_due_ms = self._now_ms + FETCH_PAUSE_MS + wait_ms
@@ -749,15 +781,19 @@ class Detector:
         """Gets an unlisted sender listed. If we have buried it, it must first refute that."""
         if self._catch_up_left and self.me not in self.voters:
             return  # one of many new members; the next exchange lists them all
+
         last_ms = self._strangers_ms.get(sender)
-        if last_ms is None or self._now_ms - last_ms >= STRANGER_PAUSE_MS:
-            self._strangers_ms.pop(sender, None)
-            if len(self._strangers_ms) >= STRANGERS_MAX:
-                self._strangers_ms.popitem(last=False)
-            self._strangers_ms[sender] = self._now_ms
-            if burial := self.members.burial_of(sender):
-                self._out.append(Send(source, self.envelope(News(), (burial,))))
-            self._out.append(ExchangeWith(source))
+        if last_ms is not None and self._now_ms - last_ms < STRANGER_PAUSE_MS:
+            return
+
+        self._strangers_ms.pop(sender, None)
+        if len(self._strangers_ms) >= STRANGERS_MAX:
+            self._strangers_ms.popitem(last=False)
+        self._strangers_ms[sender] = self._now_ms
+
+        if burial := self.members.burial_of(sender):
+            self._out.append(Send(source, self.envelope(News(), (burial,))))
+        self._out.append(ExchangeWith(source))
 
     def _note_vitals(self, member: Member, offset: int) -> None:
         if (offset < 0) != (member.offset < 0):
@@ -819,8 +855,9 @@ class Detector:
             self._probes.start(self._rng.choice(dead), self._now_ms)
 
     def _new_suspicion(self, now_ms: int) -> Suspicion:
-        count = self.members.present + 1
+        count = self.members.present + 1  # with ourselves
         floor_ms = self.config.suspicion_floor_ms(count)
+        # Neither the suspect nor its first accuser can confirm.
         wanted = max(0, min(self.config.suspicion_confirmations, count - 2))
         return Suspicion(now_ms, floor_ms, int(floor_ms * self.config.suspicion_stretch), wanted)
 
@@ -830,10 +867,12 @@ class Detector:
         last_ms = self._checked_ms.get(member.id)
         if last_ms is not None and self._now_ms - last_ms < self.config.refused_check_ms:
             return
+
         self._checked_ms.pop(member.id, None)
         if len(self._checked_ms) >= STRANGERS_MAX:
             self._checked_ms.popitem(last=False)
         self._checked_ms[member.id] = self._now_ms
+
         self._out.append(CheckPort(member.id, member.incarnation, member.meta.bus_address))
 
     def _report_refusal(self, member: str, incarnation: int) -> None:
@@ -844,17 +883,20 @@ class Detector:
                 self._send(listed.meta.bus_address, PortRefused(member, incarnation), voter)
 
     def _on_refusal(self, message: PortRefused, sender: str) -> None:
+        """Handles another member's report of an ended process. We need our own proof too (refusal.py)."""
         listed = self.members.get(message.member)
         if message.member == self.me or listed is None or listed.status is MemberStatus.LEFT:
             return
         if message.incarnation < listed.incarnation:
             return
+
         self.refusals.add_witness(message.member, message.incarnation, sender)
         if not self.refusals.evidence(message.member, message.incarnation):
             self._check_port(listed)
         self._judge(message.member)
 
     def _judge(self, member: str) -> None:
+        """Declares the member dead without a suspicion, if we and a majority of the voters have proof."""
         listed = self.members.get(member)
         if listed is not None and self.refusals.majority(member, listed.incarnation, self.voters):
             self._changed(self.members.refused(member, listed.incarnation, self._now_ms))
@@ -862,6 +904,7 @@ class Detector:
     # -- changes and news -------------------------------------------------------------------------------
 
     def _changed(self, change: Change | None) -> None:
+        """Spreads a change of the member list, tells our observers, and starts the checks that it needs."""
         if change is None:
             return
 
@@ -872,8 +915,10 @@ class Detector:
             )
             self._spread(change.spread, routine=unaccused and change.visible)
 
-        if change.before is MemberStatus.SUSPECT and change.after is MemberStatus.ALIVE and not self._small:
+        is_refuted = change.before is MemberStatus.SUSPECT and change.after is MemberStatus.ALIVE
+        if is_refuted and not self._small:
             self.awareness.false_alarm(self._now_ms, self.config.probe_interval_ms)
+
         if change.visible:
             self._arrivals.heard_of(change.member, self._now_ms, started=change.after is MemberStatus.ALIVE)
             self._out.append(MemberChanged(change.member, change.before, change.after))
@@ -883,17 +928,19 @@ class Detector:
 
         if change.after in PRESENT and change.before not in PRESENT:
             self._probes.arrived(change.member)
+
+        is_accused_by_another = (
+            change.before is MemberStatus.ALIVE
+            and isinstance(change.spread, Suspect)
+            and change.spread.accuser != self.me
+        )
         if change.after is MemberStatus.DEAD:
             listed = self.members.get(change.member)
             if listed is not None and self.me in self.voters and not self.has_refused_evidence(change.member):
                 self._check_port(listed)  # with its own proof, our voter need not wait for the lease
         elif change.after is not MemberStatus.SUSPECT:
             self.refusals.contradicted(change.member)
-        elif (
-            change.before is MemberStatus.ALIVE
-            and isinstance(change.spread, Suspect)
-            and change.spread.accuser != self.me
-        ):
+        elif is_accused_by_another:
             self._confirm(change.member)
 
     def _confirm(self, member: str) -> None:
@@ -909,12 +956,15 @@ class Detector:
 
     def _queue(self, subject: Hashable, claim: Claim, size_bytes: int, *, routine: bool) -> None:
         self.news.add(subject, claim, size_bytes, routine=routine)
+
+        # Gossip cannot carry this much, so state exchanges take over until the news has stopped.
         if self.news.overflowed or (routine and self._catch_up_left):
             if not self._catch_up_left:
                 self._plan_catch_up()
             self.news.overflowed = False
             self._catch_up_left = CATCH_UP_EXCHANGES
 
+        # Routine news that exceeds its budget is a flood.
         if routine and self._now_ms >= self._routine_news.due_ms:
             self._routine_news.spend(len(self.members), self._now_ms)
         elif routine:
@@ -953,7 +1003,8 @@ class Detector:
 
         fanout = self.config.gossip_fanout
         if self._slow:  # half the transmissions reach nearly all members; probes carry the rest
-            if 2 * self.news.least_sent >= self.config.retransmit_limit(self.members.present + 1):
+            limit = self.config.retransmit_limit(self.members.present + 1)
+            if 2 * self.news.least_sent >= limit:
                 return
             fanout = min(fanout, 1 if self.awareness.score else 2)
 
@@ -991,6 +1042,7 @@ class Detector:
         self._out.append(Send(address, self.envelope(message, tuple(news))))
 
     def _accusation(self, listed: Member) -> MemberClaim | None:
+        """The claim that this member should refute, if there is one."""
         if listed.behind:  # an outdated accusation makes the member resend the alive claim that we missed
             return Suspect(listed.id, listed.incarnation, self.me)
         if listed.status in (MemberStatus.SUSPECT, MemberStatus.DEAD):

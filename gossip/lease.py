@@ -123,16 +123,17 @@ class LeaseVoter:
         self._lease_ms = lease_ms
         self._silence_ms = silence_ms(lease_ms)
         self._forgot_until_ms = forgot_until_ms
+
         self._others_until_ms = 0
         self._asked: dict[str, int] = {}  # by shard: the last epoch granted since the voter set changed
         self._voters_version = 0  # from this version on, the voters have been the present ones
         self._released: dict[str, tuple[int, int]] = {}  # by shard: the newest (epoch, voter set's version)
+
         self._grants: dict[str, _Grant] = {}
         self._leased_epochs: dict[str, int] = {}
         self._given_back: dict[str, tuple[Asked, int]] = {}  # member -> (last released request, expiry)
-        self._last_requests: dict[
-            str, tuple[str, int]
-        ] = {}  # shard -> (primary, when it last asked), oldest first
+        # By shard: the primary, and when it last asked. The oldest request comes first.
+        self._last_requests: dict[str, tuple[str, int]] = {}
 
     def ask(
         self,
@@ -153,31 +154,44 @@ class LeaseVoter:
             asked: the request's place in the primary's order of requests.
             confirmed_ms: as in LeaseRequest.
         """
-        if wanted_ms <= 0 or epoch < shard.epoch or (epoch == shard.epoch and primary != shard.primary):
+        is_deposed = epoch < shard.epoch or (epoch == shard.epoch and primary != shard.primary)
+        if wanted_ms <= 0 or is_deposed:
             return 0
+
         given_back, forget_ms = self._given_back.get(primary, (asked, 0))
         if forget_ms > now_ms and asked <= given_back:
             return 0  # a delayed request that has been released already
+
+        # A later epoch need not wait for a running grant: a majority has already accepted its primary.
         grant = self._grants.get(shard.id)
-        if (
+        is_held_by_rival = (
             grant is not None
             and grant.until_ms > now_ms
             and grant.primary != primary
             and grant.epoch >= epoch
-        ):
+        )
+        if is_held_by_rival:
             return 0
+
         granted_ms = min(wanted_ms, self._lease_ms)
         until_ms = now_ms + granted_ms
         if grant is not None and grant.primary == primary:
             if grant.until_ms > now_ms:
                 asked = max(asked, grant.asked)  # requests may arrive out of order
-            if grant.epoch == epoch and 0 <= confirmed_ms == grant.confirmed_ms:
+
+            # The primary has got no majority's answer since the last extension: it may be unable to receive.
+            is_unconfirmed = grant.epoch == epoch and 0 <= confirmed_ms == grant.confirmed_ms
+            if is_unconfirmed:
                 grant.asked = asked
                 return max(0, min(granted_ms, grant.until_ms - now_ms))
+
             until_ms = max(until_ms, grant.until_ms)  # a shorter request does not shorten the grant
+
         self._grants[shard.id] = _Grant(primary, epoch, until_ms, asked, confirmed_ms)
         self._asked[shard.id] = epoch
         self.note_leased(shard.id, epoch)
+
+        # Reinserting keeps the oldest request first, which `next_silence_ms` relies on.
         self._last_requests.pop(shard.id, None)
         self._last_requests[shard.id] = (primary, now_ms)
         return granted_ms
@@ -206,16 +220,23 @@ class LeaseVoter:
         Args:
             voters_version: as in LeaseRelease.
         """
+        # The release may end our wait for the grants of former voters.
         released = self._released.pop(shard_id, (epoch, voters_version))
         if len(self._released) >= GIVEN_BACK_MAX:
             del self._released[next(iter(self._released))]
         self._released[shard_id] = max(released, (epoch, voters_version))
+
+        # A duplicate of a released request must not be granted again.
         given_back, _forget_ms = self._given_back.pop(primary, (asked, 0))
         if len(self._given_back) >= GIVEN_BACK_MAX:
             del self._given_back[next(iter(self._given_back))]
         self._given_back[primary] = (max(asked, given_back), now_ms + self._lease_ms)
+
         grant = self._grants.get(shard_id)
-        if grant is not None and grant.primary == primary and grant.epoch <= epoch and grant.asked <= asked:
+        is_covered = (
+            grant is not None and grant.primary == primary and grant.epoch <= epoch and grant.asked <= asked
+        )
+        if is_covered:
             del self._grants[shard_id]
             self._last_requests.pop(shard_id, None)
             if voters_version >= 0:  # the request may have been late too, so the version decides
@@ -236,6 +257,7 @@ class LeaseVoter:
         due_ms = self.next_silence_ms()
         if due_ms is None or due_ms > now_ms:
             return silent
+
         for shard_id, (primary, heard_ms) in list(self._last_requests.items()):
             if heard_ms + self._silence_ms > now_ms:
                 break
@@ -258,12 +280,14 @@ class LeaseVoter:
             epoch: that of the primary which it replaces.
         """
         grant = self._grants.get(shard_id)
+
         # The successor's own grant may be of an old epoch, so it says nothing about grants unknown to us.
         granted_ms = 0 if grant is None or grant.primary == successor else grant.until_ms - now_ms
         others_ms = self._others_until_ms - now_ms if self._former_voters_matter(shard_id, epoch) else 0
         return max(0, granted_ms, others_ms, self._forgot_until_ms - now_ms)
 
     def _former_voters_matter(self, shard_id: str, epoch: int) -> bool:
+        """Whether the primary of this epoch may still serve under the grants of a former voter set."""
         released_epoch, voters_version = self._released.get(shard_id, (-1, -1))
         if released_epoch >= epoch and voters_version >= self._voters_version:
             return False
@@ -283,16 +307,19 @@ class LeaseHolder:
         self._lease_ms = lease_ms
         self._margin_ms = margin_ms
         self._beat_ms = beat_ms
+
         self._shard_id = ""
         self._epoch = 0
         self._voters = VoterSet(0, ())
-        self._order: tuple[str, ...] = ()
-        self._sent_ms: dict[str, int] = {}
-        self._until_ms: dict[str, int] = {}
+        self._order: tuple[str, ...] = ()  # the voters, in the order in which we ask them
+
+        self._sent_ms: dict[str, int] = {}  # by voter: the send time of the newest request it granted
+        self._until_ms: dict[str, int] = {}  # by voter: when its grant ends, on our clock
+
         self._due_ms = 0
-        self._asked_ms = 0
-        self._given_back_ms = -1
-        self._attempts = 0
+        self._asked_ms = 0  # the send time of our newest request
+        self._given_back_ms = -1  # the send time of the newest request that we have released
+        self._attempts = 0  # since a majority last granted our newest request
         self._valid_until_ms = 0
         self._answered_ms: dict[str, int] = {}  # by voter: the send time of the newest request it answered
 
@@ -329,11 +356,13 @@ class LeaseHolder:
             self._attempts = self._valid_until_ms = 0
             self._due_ms = max(now_ms, self._given_back_ms + 1)
         elif voters != self._voters:
-            self._due_ms = now_ms
+            self._due_ms = now_ms  # only the new set can extend the lease
+
         if voters != self._voters:
             self._voters = voters
             self._order = _beginning_with(self._me, voters.everyone())
             self._answered_ms = {voter: at for voter, at in self._answered_ms.items() if voter in self._order}
+
         self._revalue()
 
     def give_back(self, now_ms: int) -> int:
@@ -361,8 +390,11 @@ class LeaseHolder:
         """
         if not self._shard_id or now_ms + slack_ms < self._due_ms or now_ms <= self._given_back_ms:
             return ()  # the last test: a request in the same ms as the release would count as released
+
         granted_ms = self.majority_granted_ms()
-        late = granted_ms == 0 or self._asked_ms > granted_ms
+        is_retry = granted_ms == 0 or self._asked_ms > granted_ms  # or the first of its epoch
+
+        # Plan the next attempt, in case this one gets no majority. RETRIES_LATER explains the long pause.
         self._attempts += 1
         retry_ms = self._lease_ms // (10 if self._attempts <= RETRIES_SOON else 4)
         if self._attempts >= RETRIES_SOON + RETRIES_LATER:
@@ -372,8 +404,11 @@ class LeaseHolder:
                 retry_ms = 2 * self._lease_ms
         self._asked_ms = now_ms
         self._due_ms = now_ms + max(retry_ms, retry_ms_min)
-        if late:
+
+        if is_retry:
             return self._order
+
+        # A bare majority is enough. We keep to the voters that granted last, because they notice our silence.
         ranked = sorted(self._order, key=lambda voter: -self._sent_ms.get(voter, 0))  # stable
         for count in range(1, len(ranked)):
             if self._voters.has_quorum(ranked[:count]):
@@ -382,9 +417,9 @@ class LeaseHolder:
 
     def answered(self, voter: str, sent_ms: int) -> None:
         """Notes that a voter granted or refused the request sent at `sent_ms`."""
-        if voter not in self._order or not self._answered_ms.get(voter, 0) < sent_ms <= self._asked_ms:
-            return
-        self._answered_ms[voter] = sent_ms
+        is_newest = self._answered_ms.get(voter, 0) < sent_ms <= self._asked_ms
+        if voter in self._order and is_newest:
+            self._answered_ms[voter] = sent_ms
 
     def granted(
         self, voter: str, shard_id: str, epoch: int, sent_ms: int, granted_ms: int, now_ms: int
@@ -399,12 +434,17 @@ class LeaseHolder:
             return  # the voter may have forgotten it
         if voter not in self._order or not now_ms - self._lease_ms <= sent_ms <= now_ms:
             return
+
+        # The grant counts from when we sent the request, so it ends here before it ends at the voter.
         self._sent_ms[voter] = max(sent_ms, self._sent_ms.get(voter, 0))
         until_ms = sent_ms + min(granted_ms, self._lease_ms)
         self._until_ms[voter] = max(until_ms, self._until_ms.get(voter, 0))
         self._revalue()
+
+        # A majority has granted our newest request, so the next renewal replaces the planned retry.
         if self.majority_granted_ms() >= self._asked_ms > 0:
             self._attempts = 0
+            # Voters with a shorter `lease_ms` grant less than we asked for, and the renewal must come sooner.
             shortest_ms = min(self._lease_ms, self._valid_until_ms + self._margin_ms - self._asked_ms)
             due_ms = self._asked_ms + renewal_ms(max(1, shortest_ms))
             self._due_ms = max(now_ms, on_beat(due_ms, self._beat_ms, late_ms=self._lease_ms // 50))
@@ -418,6 +458,7 @@ class LeaseHolder:
         return self._voters.reached_ms(times_ms) or 0
 
     def _revalue(self) -> None:
+        """Extends the lease to what a majority has granted. A change of the voters never shortens it."""
         self._valid_until_ms = max(self._valid_until_ms, self._of_majority(self._until_ms) - self._margin_ms)
 
 

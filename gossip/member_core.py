@@ -145,18 +145,24 @@ class MemberCore:
         self.cluster_id = saved_state.cluster_id
         self.config = config
         self.meta = meta
+
         self.company = False
         self.before_removal: Topology | None = None
         self.role = MemberRole()
         self.roll_call: RollCall | None = None
         self._stopping = StoppingMembers(config)
         self._now_ms = now_ms
+
+        # Grants are not saved, so after a restart we wait for the longest lease that we may have granted.
         self._forgot_until_ms = (
             0 if saved_state.fresh else now_ms + max(saved_state.lease_ms, config.lease_ms)
         )
+
+        # A new incarnation outdates every claim about our previous run.
         self.detector = Detector(
             self.id, meta, saved_state.incarnation + 1, config, Random(rng.getrandbits(64)), now_ms
         )
+
         self.voting = Voting(
             self.id,
             config,
@@ -166,17 +172,21 @@ class MemberCore:
             is_gone=self._found_gone,
             lease_moved=self._lease_moved,
         )
+
         if saved_state.registers is not None:
             self.voting.restore(saved_state.registers)
         self.voting.registers.reserve()
+
         self._saved_incarnation = saved_state.incarnation
         for record in saved_state.former:
             self.detector.members.former.add(record, now_ms)
         self.detector.resume(saved_state.members, now_ms)
         self.detector.actions()  # discarded: there are no observers yet
         self._from_state_file = frozenset(each.member for each in saved_state.members)
+
         self._policy = VoterPolicy(wanted=config.voters_wanted)
         self._lease_wanted = True
+
         self._out: list[Action] = []
         self._after_disk: list[RegisterAction] | None = None
         """The actions that wait for the running write of the state file; None if no write is running."""
@@ -185,17 +195,21 @@ class MemberCore:
         self._serial_asked = self.voting.registers.serial  # the serial of the newest requested write
         self.detector.serial = self._serial_asked
         self.rolled_back = False
-        self._unsaved = True
-        self._save_wanted = False
+
+        self._unsaved = True  # the state file lacks something that could be relearned
+        self._save_wanted = False  # write it even if no vote waits
         self._saved_ms = now_ms
+
         self._maintenance_due_ms: int | None = None
-        self._voters_asked: tuple[int, tuple[str, ...]] | None = None
+        self._voters_asked: tuple[int, tuple[str, ...]] | None = None  # our proposal: id and new voters
+
         self._vitals_revision = self.detector.vitals_revision
         self._stale = True  # a new topology is needed now
         self._outdated = False  # a new topology is needed as soon as `_state_syncs` allows
         self._state_syncs = TokenBucket(STATE_SYNCS_AT_ONCE)
         self._voters_sound_in = 0  # the last topology version that needed no change of voters
         self._registers_moved = False
+
         self._views = Views()
         self._apply_registers()
         self.topology = self._build(None, 1)
@@ -221,16 +235,19 @@ class MemberCore:
         voting_ms = self.voting.next_due_ms()
         if voting_ms is not None and voting_ms < due_ms:
             due_ms = voting_ms
+
         if self._maintenance_due_ms is not None and self._maintenance_due_ms < due_ms:
             due_ms = self._maintenance_due_ms
         if self._outdated and self._state_syncs.due_ms < due_ms:
             due_ms = self._state_syncs.due_ms
+
         return due_ms if self.roll_call is None else min(due_ms, self.roll_call.due_ms)
 
     def quiet(self, now_ms: int) -> bool:
         """Whether no time-critical work is pending: no news, suspicion, proposal or expiring lease."""
         voting = self.voting
-        if voting.held.shard_id and voting.held.valid_until_ms < now_ms + self.config.lease_ms // 4:
+        lease_ends_soon = voting.held.valid_until_ms < now_ms + self.config.lease_ms // 4
+        if voting.held.shard_id and lease_ends_soon:
             return False
         return self.detector.quiet and voting.registers.proposal_count == 0
 
@@ -250,16 +267,16 @@ class MemberCore:
         Its `lease_ms` also covers leases granted before our last restart, which may have been longer.
         """
         return SavedState(
-            False,
-            self.id,
-            self.cluster_id,
-            self.detector.incarnation,
-            self.detector.records()[1:],
-            self.voting.registers.durable_state(),
-            self.meta.shard_id,
-            max(self.config.lease_ms, self._forgot_until_ms - self._now_ms),
-            self.meta.bus_address,
-            self.detector.members.former.aged(self._now_ms, REMOVED, LOST),
+            fresh=False,
+            member_id=self.id,
+            cluster_id=self.cluster_id,
+            incarnation=self.detector.incarnation,
+            members=self.detector.records()[1:],  # the first is our own
+            registers=self.voting.registers.durable_state(),
+            shard_id=self.meta.shard_id,
+            lease_ms=max(self.config.lease_ms, self._forgot_until_ms - self._now_ms),
+            address=self.meta.bus_address,
+            former=self.detector.members.former.aged(self._now_ms, REMOVED, LOST),
         )
 
     def records(self) -> tuple[MemberRecord, ...]:
@@ -274,7 +291,7 @@ class MemberCore:
         """Our cluster's side of a meeting, from the member list and the slot map alone."""
         alone = all(member.status is MemberStatus.LEFT for member in self.detector.members)
         owns_slots = bool(self.topology.ranges())
-        removed = alone and self.detector.incarnation >= LEAP
+        removed = alone and self.detector.incarnation >= LEAP  # only a removal raises it that far
         return meeting.MeetingSide(
             self.cluster_id, alone, owns_slots, replaced=self.topology.replaced, removed=removed
         )
@@ -286,13 +303,15 @@ class MemberCore:
         self._see(now_ms)
         self._plan_maintenance(now_ms)
         self.detector.announce(now_ms)
+
         known = list(self.detector.members)
-        # An exchange grows with the cluster, and all members may be starting.
-        tried = (
-            known[:KNOWN_TRIED_AT_START] if len(known) <= SMALL_CLUSTER else self.detector.neighbours()[:1]
-        )
+        if len(known) <= SMALL_CLUSTER:
+            tried = known[:KNOWN_TRIED_AT_START]
+        else:  # an exchange grows with the cluster, and all members may be starting
+            tried = self.detector.neighbours()[:1]
         for member in tried:
             self._out.append(ExchangeWith(member.meta.bus_address))
+
         self._stale = True
 
     def on_message(self, envelope: Envelope, source: Address, now_ms: int) -> None:
@@ -302,25 +321,32 @@ class MemberCore:
             PeerError: its content is invalid.
         """
         self._see(now_ms)
+
         if (removal := self._dismissal(envelope.news)) is not None:
+            # After an absence, only the cluster's state tells whether it still counts on our data
+            # (removal.py).
             needs_state = removal.was_absent and self.meta.shard_id
             self._out.append(ExchangeWith(source) if needs_state else removal)
             return
+
         self.detector.receive(envelope, source, now_ms)
         message, sender = envelope.message, envelope.sender
         if sender == self.id:
             return
         self.company = True
+
         votes = isinstance(message, VOTES)
         if votes and self.topology.replaced:
             return
         if votes and (self.rolled_back or self.detector.has_forgotten(envelope)):
             return  # a rolled-back member must not vote; a merely reordered message counts as lost
+
         if isinstance(message, LeaseRequest):
             answer = self.voting.answer(message, sender, envelope.vitals.incarnation, now_ms)
             self._out.append(Send(source, self.detector.envelope(answer)))
         elif isinstance(message, LeaseGrant):
             self.detector.answered(sender, now_ms)
+            # A slow grant shows that the voters are busy, which makes the detector more patient.
             if now_ms - message.sent_ms > self.config.probe_total_timeout_ms:
                 self.detector.answered_late(sender, now_ms)
             self.voting.on_grant(message, sender, now_ms)
@@ -341,12 +367,16 @@ class MemberCore:
         self._see(now_ms)
         for news in registers:
             self.learn(news)
+
+        # The registers came first, because they decide whether a removal may take our copy away.
         if removal := self._dismissal(records):
             newest = self._build(None, 0)
             if not (removal.was_absent and is_counted_on(self.id, newest, records)):
                 self._out.append(replace(removal, served=served_shard(self.meta.shard_id, newest, records)))
                 return
+
         self.company = self.company or teller != self.id
+
         revision = self.detector.members.former.revision
         self.detector.merge(records, teller, now_ms)
         self._unsaved |= self.detector.members.former.revision != revision
@@ -358,13 +388,16 @@ class MemberCore:
         """
         self._see(now_ms)
         soon_ms = now_ms + TIMER_SLACK_MS
+
         due_ms = self.detector.next_due_ms()
         if due_ms <= soon_ms:
             self._note_majority()
             self.detector.tick(max(now_ms, due_ms))
+
         voting_ms = self.voting.next_due_ms()
         if (voting_ms is not None and voting_ms <= soon_ms) or self.voting.held.over(now_ms):
             self._tick_voting(now_ms)
+
         if self._maintenance_due_ms is not None and self._maintenance_due_ms <= soon_ms:
             self._plan_maintenance(now_ms)
             self._maintain(now_ms)
@@ -372,13 +405,17 @@ class MemberCore:
     def _tick_voting(self, now_ms: int) -> None:
         self.voting.repair.note_write(self.disk_wait_ms(now_ms), now_ms)
         self.voting.tick(now_ms)
+
+        # A primary whose renewal is overdue may have failed, so it is probed before its turn.
         for primary in self.voting.granted.silences(now_ms):
             self.detector.report_silent(primary, now_ms)
+
         renewal = self.voting.renewals(now_ms, TIMER_SLACK_MS)
         if renewal is not None:
+            request, voters = renewal
             self._apply_detector()  # the detector's actions go first
-            envelope = self.detector.envelope(renewal[0])
-            for voter in renewal[1]:
+            envelope = self.detector.envelope(request)
+            for voter in voters:
                 self._send_to(voter, envelope)
 
     def disk_wait_ms(self, now_ms: int) -> int:
@@ -390,8 +427,9 @@ class MemberCore:
         self._see(now_ms)
         self.last_write_ms = self.disk_wait_ms(now_ms)
         self.voting.repair.note_write(self.last_write_ms, now_ms)
+
         batch, self._after_disk = self._after_disk or [], None
-        self.detector.serial = self._serial_asked
+        self.detector.serial = self._serial_asked  # we announce only a serial that is on disk
         self._finish(batch)
 
     def checked(self, check: CheckPort, refused: bool, now_ms: int) -> None:
@@ -442,7 +480,7 @@ class MemberCore:
         """Sets our replication offset, which every outgoing message carries."""
         if offset != self.detector.offset:
             self.detector.update_offset(offset)
-            self._vitals_revision = -1
+            self._vitals_revision = -1  # makes `fresh_topology` take the new offset
 
     def update_stored(self, stored: tuple[int, int]) -> None:
         """Sets the epoch and offset of the data from our disk, which every outgoing message carries."""
@@ -508,6 +546,7 @@ class MemberCore:
         """Gives up the lease, stops renewing it and notifies the voters."""
         self._see(now_ms)
         self._lease_wanted = False
+
         message = self.voting.release(now_ms)
         if message is not None:
             envelope = self.detector.envelope(message)
@@ -522,9 +561,12 @@ class MemberCore:
         record = self.detector.members.former.get(member_id) if listed is None else listed.record(now_ms)
         if record is None:
             return False
+
         self._see(now_ms)
         if record.status != "left":
             self.detector.merge((farewell(record),), self.id, now_ms)
+
+        # The member itself is told at once, so that it goes or refutes.
         gone = self.detector.members.get(member_id)
         if gone is not None:
             envelope = self.detector.envelope(News(), (Left(gone.id, gone.incarnation),))
@@ -544,14 +586,19 @@ class MemberCore:
 
         Returns False if we have already departed, have refuted the removal, or our role must stay.
         """
-        if removal.incarnation <= self.detector.incarnation or not (removal.was_absent or self.role.may_go()):
+        is_refuted = removal.incarnation <= self.detector.incarnation
+        if is_refuted or not (removal.was_absent or self.role.may_go()):
             return False
+
         self._see(now_ms)
         if not removal.was_absent:
+            # Our clients are redirected by the last topology that we had as a member.
             last = self.fresh_topology()
             self.before_removal = last.with_members([replace(last.members[self.id], shard_id="")])
+
         self.detector.members.clear()
         self.update_meta(replace(self.meta, shard_id=""), now_ms)
+
         # Refute the removal locally. With an incarnation above it, we can later join a cluster again.
         mine = replace(self.detector.records()[0], status="left", incarnation=removal.incarnation)
         self.detector.merge((mine,), self.id, now_ms)
@@ -568,12 +615,16 @@ class MemberCore:
         """Joins another cluster. The first of `records` describes the member that sent them."""
         self._see(now_ms)
         self.cluster_id = cluster_id
+
+        # Votes and news that are still queued belong to the old cluster.
         if self._after_disk is not None:
             self._after_disk = void(self._after_disk)
-        self.detector.news.clear()  # our old cluster's decisions must not spread in the new one
+        self.detector.news.clear()
+
         self.voting.move_to(voters, decided)
         self._apply_registers()
         self._stale = True
+
         if records:
             self.before_removal = None  # also if this is the cluster that removed us
             self.detector.merge(records, records[0].member, now_ms)
@@ -588,11 +639,13 @@ class MemberCore:
         registers = dict(decided)
         voters = VoterSet.from_value(registers.pop(VOTERS))
         former_id, former = self.cluster_id, list(self.detector.members)
+
         self.detector.members.clear()
         self.move(cluster_id, records, voters, registers, now_ms)
         if self.id in voters.everyone():
             self.voting.registers.acceptor.begin_with(registers)
         self._publish()  # no later event may see the old cluster's topology
+
         for member in former:  # a member that is only paused finds the notice when it resumes
             if member.id not in self.topology.members:
                 self._send_notice(member.id, member.meta.bus_address, former_id)
@@ -606,6 +659,7 @@ class MemberCore:
         recovery, version = self.topology.recovery, self.voting.decided[RECOVERY_REGISTER].version
         assert recovery is not None
         news = RegisterNews(RECOVERY_REGISTER, version, recovery.notice_for(member_id).to_data())
+
         # Use another sender id, or the receiver would take the notice as a sign that we are still its member.
         envelope = replace(self.detector.envelope(News(), (news,)), sender=recovery.cluster_id)
         self._out.append(SendNotice(address, envelope, cluster_id))
@@ -615,6 +669,7 @@ class MemberCore:
     def actions(self, now_ms: int) -> list[Action]:
         """Returns the actions to carry out now, in order, and empties the queue."""
         self._see(now_ms)
+        # Each step may make work for the others, so all are repeated until none has any.
         while self._apply_detector() or self._apply_voting() or self._publish() or self._call_roll():
             pass
         out, self._out = self._out, []
@@ -629,6 +684,7 @@ class MemberCore:
         wanted = self.detector.actions()
         if not wanted:
             return False
+
         for action in wanted:
             if isinstance(action, Send):  # the common case
                 self._out.append(action)
@@ -661,13 +717,17 @@ class MemberCore:
         """
         if self._after_disk is not None:
             return False
+
         batch = self.voting.actions()
         if not batch and not self._save_wanted:
             return False
+
         persists = (at for at, action in enumerate(batch) if isinstance(action, RegisterPersist))
         first = next(persists, len(batch))
         self._finish(batch[:first])
-        if first < len(batch) or self._save_wanted:
+
+        has_votes = first < len(batch)
+        if has_votes or self._save_wanted:
             self._save_wanted = self._unsaved = False
             self._after_disk, self._disk_asked_ms = batch[first:], self._now_ms
             self._serial_asked = self.voting.registers.serial
@@ -676,6 +736,7 @@ class MemberCore:
         return bool(batch)
 
     def _finish(self, batch: list[RegisterAction]) -> None:
+        """Turns register actions that need not wait for the disk any more into our own."""
         for action in batch:
             if isinstance(action, RegisterSend):
                 self._deliver_to(action.to, action.message)
@@ -712,7 +773,8 @@ class MemberCore:
 
         A voter set is sent in a cluster of any size: a new voter that misses it cannot take part in votes.
         """
-        if register != VOTERS and not pause_ms(len(self.detector.members)):
+        is_large = pause_ms(len(self.detector.members)) > 0
+        if register != VOTERS and not is_large:
             return
 
         told = set(self.voting.voter_set.everyone())
@@ -744,6 +806,7 @@ class MemberCore:
     def _deliver_to(self, member: str, message: Message) -> None:
         listed = self.detector.members.get(member)
         if listed is not None:
+            # The voter may have missed our release, and would then decline our successor (lease.py).
             if (release := self.voting.release_before(message)) is not None:
                 self._send_to(member, self.detector.envelope(release))
             envelope = self.detector.envelope(RegisterRound(message.to_wire()))
@@ -758,6 +821,7 @@ class MemberCore:
         known = self.voting.decided.get(news.name)
         if known is not None and known.version == news.version and known.data == news.data:
             return  # a duplicate, which is the common case
+
         try:
             value = as_value(news)
             check_content(news.name, value)
@@ -765,6 +829,7 @@ class MemberCore:
         except MessageError as error:
             self._out.append(Dropped("malformed", str(error)))
             return
+
         if newer:
             self._registers_moved = True
             self._note_change(ours=self._concerns_us(news.name, value))
@@ -774,6 +839,7 @@ class MemberCore:
         value = learned.value
         if learned.register == VOTERS:  # this action has waited for the disk
             self.voting.saved_voters_version = value.version
+
         self._registers_moved = True
         self._note_change(ours=learned.ours or self._concerns_us(learned.register, value))
         self.detector.spread_register(RegisterNews(learned.register, value.version, value.data), self._now_ms)
@@ -802,6 +868,7 @@ class MemberCore:
         self._stale = self._stale or ours
 
     def _concerns_us(self, register: str, value: Value) -> bool:
+        """Whether we must act on this value at once. Only the registers of other shards may wait."""
         if not is_shard_register(register):
             return True
         shard = ShardView.from_data(register.removeprefix(SHARD_PREFIX), value.data)
@@ -815,17 +882,23 @@ class MemberCore:
         """Publishes a new topology if one is due, and updates the lease. Returns whether it did."""
         if self._registers_moved:
             self._apply_registers()
+
+        # A change that concerns us is published at once. Others wait for their turn (pacing.py).
         if not self._stale:
             if not self._outdated or self._now_ms < self._state_syncs.due_ms:
                 return False
             self._state_syncs.spend(len(self.detector.members), self._now_ms)
+
         self._stale = self._outdated = False
         self.voting.registers.sparing = len(self.detector.members) > SMALL_CLUSTER
         self._vitals_revision = self.detector.vitals_revision
         self.topology = self._build(self.topology, self.topology.version + 1)
+
+        # The old cluster's topology is of no more use once our new cluster has members or shards.
         moved = self.before_removal is not None and self.before_removal.cluster_id != self.cluster_id
         if moved and (len(self.detector.members) or self.topology.shards):
             self.before_removal = None
+
         self._update_lease()
         self._out.append(Announce(self.topology))
         return True
@@ -849,6 +922,7 @@ class MemberCore:
         """Updates the time of our last contact with a majority, from lease grants and voters' messages."""
         voters = self.voting.voter_set
         self.detector.majority_there(self.voting.held.majority_granted_ms())
+
         heard_ms: dict[str, int] = {}
         for voter in voters.everyone():
             listed = self.detector.members.get(voter)
@@ -856,6 +930,7 @@ class MemberCore:
                 heard_ms[voter] = self._now_ms
             elif listed is not None and listed.status in PRESENT:
                 heard_ms[voter] = listed.heard_ms
+
         reached_ms = voters.reached_ms(heard_ms)
         if reached_ms is not None:
             self.detector.majority_there(reached_ms)
@@ -876,15 +951,21 @@ class MemberCore:
         interval_ms = self.config.save_interval_ms + 4 * pause_ms(len(self.detector.members))
         if self._unsaved and now_ms - self._saved_ms >= interval_ms:
             self._saved_ms = now_ms
-            self._save_wanted = True
+            self._save_wanted = True  # `_apply_voting` starts the write
+
         if self._voters_asked is not None or self.topology.replaced:
             return
+
+        # Members that stop hand their votes over themselves (vote_handover.py), and must get none back.
         some_stop = self._stopping.among(self.topology.members, now_ms) or self.roll_call is not None
         if some_stop and not self.voting.voter_set.joining:
-            return  # they look after the votes, and must get none back
+            return
+
+        # The same topology gives the same answer, unless a member is gone: then the time matters too.
         gone_since_ms = {member.id: member.since_ms for member in self.detector.members.all_gone()}
         if self._voters_sound_in == self.topology.version and not gone_since_ms:
             return
+
         wish = self.topology.wish
         spare = () if wish is None else wish.spare
         wanted = self.voting.voters_due(self.topology.members, gone_since_ms, self._policy, spare)
@@ -907,10 +988,12 @@ class MemberCore:
         call, topology = self.roll_call, self.topology
         if call is None:
             return False
+
         stopping = self._stopping.among(topology.members, self._now_ms)
         voters = topology.voter_set.as_value()
         for ping in call.review(topology, stopping, self.detector.registers_sum, self._now_ms):
             self._send_to(ping.target, self.detector.envelope(ping, as_news({VOTERS: voters})))
+
         if call.wanted is None or self._voters_asked is not None:
             return False
         self._voters_asked = (self.voting.change_voters(call.wanted, voters.version), call.wanted)

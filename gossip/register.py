@@ -167,15 +167,19 @@ class Registers:
         """
         self.repeat_ms_min = 0
         """The least time between two repetitions of a request (voter_delay.py)."""
+
         self._random = random
         self._is_unwanted = is_unwanted
-        self._counter = 0
-        self._counter_reserved = 0
+
+        self._counter = 0  # of our newest ballot
+        self._counter_reserved = 0  # ballots up to here need no disk write
         self._next_id = 1
+
         self._unconfirmed: dict[str, int] = {}  # by register: our version that a minority may have accepted
         self._read_ms: dict[str, int] = {}  # by register: when we last skipped the accept phase
-        self._active: dict[str, Proposal] = {}
-        self._waiting: dict[str, deque[Proposal]] = {}
+
+        self._active: dict[str, Proposal] = {}  # by register
+        self._waiting: dict[str, deque[Proposal]] = {}  # by register: the proposals behind the active one
         self._voter_change: VoterChange | None = None
         self._actions: list[Action] = []
         self._to_self: deque[Message] = deque()
@@ -228,6 +232,7 @@ class Registers:
         """
         if register in (VOTERS, INVENTORY):
             raise ValueError(f"'{register}' is not changed by a plain proposal; use change_voters")
+
         proposal = self._new_proposal(register, change, self._deadline(now_ms, timeout_ms))
         proposal.stops = stops
         self._enqueue(proposal, now_ms)
@@ -273,14 +278,18 @@ class Registers:
         """
         if not voters or len(voters) > VOTERS_MAX or len(frozenset(voters)) != len(voters):
             raise ValueError(f"a voter set has 1 to {VOTERS_MAX} different members")
+
         change_id = self._take_id()
         deadline_ms = self._deadline(now_ms, timeout_ms)
+
         if self._voter_change is not None:
             error = ChangeRefused("a change of the voter set is under way here already")
             self._actions.append(ProposalFailed(change_id, VOTERS, error))
             return change_id, self._finish(now_ms)
+
         change = VoterChange(change_id, voters, expected_version, deadline_ms)
         self._voter_change = change
+
         first = self._new_proposal(VOTERS, lambda data: self._to_joint(change, data), deadline_ms)
         first.part_of = change
         self._enqueue(first, now_ms)
@@ -303,6 +312,7 @@ class Registers:
     def tick(self, now_ms: int) -> list[Action]:
         """Advances the proposals whose timers are due."""
         for proposal in list(self._active.values()):
+            # An earlier proposal of this loop may have ended this one.
             if proposal.wake_ms <= now_ms and self._active.get(proposal.register) is proposal:
                 self._apply(proposal, "timer", self.member_id, None, now_ms)
         return self._finish(now_ms)
@@ -322,12 +332,14 @@ class Registers:
         self._waiting.clear()  # first, so that `_end` starts no queued proposal with the old voters
         for proposal in ended:
             self._end(proposal, ChangeRefused("this member just joined another cluster"))
+
         self._voter_change = None
         self._unconfirmed.clear()
         self._read_ms.clear()
         self.acceptor.ledgers.clear()
         self.acceptor.voter_set = voter_set
         self.decided = {VOTERS: voter_set.as_value()}
+
         for register in sorted(decided):
             self._learn(register, decided[register])
         self._persist()
@@ -357,12 +369,14 @@ class Registers:
         """
         acceptor, decided = state.get("acceptor"), state.get("decided")
         reserved, serial = state.get("counter_reserved"), state.get("serial", 0)
+
         if not isinstance(acceptor, Mapping) or not isinstance(decided, Mapping):
             raise MessageError("the registers' state is damaged: no acceptor or no decided values")
         if not isinstance(reserved, int) or reserved < 0:
             raise MessageError("the registers' state is damaged: no ballot counter")
         if not isinstance(serial, int) or serial < 0:
             raise MessageError("the registers' state is damaged: no serial")
+
         self.serial = serial
         self.acceptor.restore(acceptor)
         # The previous run may have sent any ballot up to the reservation.
@@ -377,12 +391,14 @@ class Registers:
         self._actions.append(PersistVotes(register))
 
     def _finish(self, now_ms: int) -> list[Action]:
+        """Delivers our messages to ourselves, and returns the actions of this call."""
         while self._to_self:
             self._dispatch(self.member_id, self._to_self.popleft(), now_ms)
         actions, self._actions = self._actions, []
         return actions
 
     def _dispatch(self, sender: str, message: Message, now_ms: int) -> None:
+        """Gives a request to our voter, and a reply to the proposal that it answers."""
         if isinstance(message, VoteRequest):
             before = self.voter_set
             reply, changed = self.acceptor.handle(message, now_ms)
@@ -392,14 +408,18 @@ class Registers:
                 self._note_voter_set()
             self._send(sender, reply)
             return
+
         proposal = self._active.get(message.register)
         if not isinstance(message, Reply) or proposal is None or sender not in proposal.voter_set.everyone():
             return
+
+        # Even an answer to an earlier round shows which voters run, and who our rivals are.
         proposal.contention.answered(sender)
         if isinstance(message, Conflict):
             proposal.contention.lost_to(message.promised.member_id, sender, now_ms)
         if message.ballot != proposal.ballot:
             return  # an answer to a round that is over
+
         self.answer_count += sender not in proposal.delays_ms
         proposal.note_delay(sender, now_ms)
         self._apply(proposal, EVENTS[type(message)], sender, message, now_ms)
@@ -435,18 +455,23 @@ class Registers:
         if now_ms >= proposal.deadline_ms:
             self._give_up(proposal, now_ms)
             return
+
         ours = self.acceptor.ledgers.get(proposal.register)
         if ours is not None:  # outbid our own voter's promise
             self._counter = max(self._counter, ours.promised.counter)
         self._counter += 1
+
+        # A ballot must never be used twice, not even after a restart.
         if self._counter > self._counter_reserved:
             self._counter_reserved = self._counter + BALLOTS_RESERVED
             self._persist()
+
         proposal.ballot = Ballot(self._counter, self.member_id)
         proposal.voter_set = self.voter_set
-        proposal.value, proposal.refusal, proposal.adopted = None, None, False
-        proposal.is_outbid = proposal.completes_leftover = False
+        proposal.value = proposal.refusal = None
+        proposal.adopted = proposal.is_outbid = proposal.completes_leftover = False
         proposal.attempts += 1
+
         request: VoteRequest
         if proposal.register == INVENTORY:
             proposal.state = "listing"
@@ -454,11 +479,15 @@ class Registers:
         else:
             proposal.state = "preparing"
             request = Prepare(proposal.register, proposal.ballot, proposal.voter_set)
+
+        # Among several rivals we ask one voter first, at which all take turns (contention.py).
         proposal.gate = proposal.contention.gate(
             proposal.voter_set.everyone(), self.timing.round_timeout_ms, now_ms
         )
         if proposal.gate:
-            proposal.state, proposal.request, proposal.replies = "queueing", request, {}
+            proposal.state = "queueing"
+            proposal.request = request
+            proposal.replies = {}
             proposal.phase_began_ms = now_ms
             proposal.round_ends_ms = min(now_ms + self.timing.round_timeout_ms, proposal.deadline_ms)
             self._on_ask_gate(proposal, self.member_id, None, now_ms)
@@ -470,6 +499,7 @@ class Registers:
         if now_ms >= proposal.round_ends_ms:
             self._on_skip_gate(proposal, sender, reply, now_ms)
             return
+
         proposal.wake_ms = min(now_ms + max(1, self.timing.round_timeout_ms // 4), proposal.round_ends_ms)
         self._send(proposal.gate, proposal.request)
 
@@ -493,10 +523,13 @@ class Registers:
 
     def _begin_phase(self, proposal: Proposal, request: VoteRequest, now_ms: int) -> None:
         proposal.request = request
-        proposal.replies, proposal.against, proposal.declined = {}, {}, 0
+        proposal.replies = {}
+        proposal.against = {}
+        proposal.declined = 0
         proposal.decliners.clear()
         proposal.delays_ms.clear()
         proposal.asks = 0
+
         proposal.phase_began_ms = now_ms
         proposal.round_ends_ms = proposal.deadline_ms
         self._ask(proposal, now_ms)
@@ -511,6 +544,7 @@ class Registers:
         asks_per_round = 1 if self.sparing and proposal.asks > QUICK_ASKS else QUICK_ASKS
         pause_ms = max(1, self.repeat_ms_min, self.timing.round_timeout_ms // asks_per_round)
         proposal.wake_ms = min(now_ms + pause_ms, proposal.round_ends_ms)
+
         for member in proposal.voter_set.everyone():
             if member == self.member_id or member not in proposal.replies:
                 self._send(member, proposal.request)
@@ -529,10 +563,15 @@ class Registers:
         proposal.replies[sender] = reply
         if not proposal.voter_set.has_quorum(proposal.replies):
             return
+
+        # A quorum without the leftover proves that it was not decided, so we build on that quorum.
         voters, holders = proposal.voter_set, self._holders_of_leftovers(proposal)
         others = {voter: promise for voter, promise in proposal.replies.items() if voter not in holders}
         if holders and voters.has_quorum(others):
             proposal.replies, proposal.must_write = others, True
+
+        # Otherwise the silent voters may still give us such a quorum. If they cannot, the leftover is
+        # completed.
         proposal.completes_leftover = self._is_leftover(proposal.register, self._highest_accepted(proposal))
         if proposal.completes_leftover and voters.has_quorum(set(voters.everyone()) - holders):
             proposal.await_others(self.timing.round_timeout_ms, now_ms)
@@ -560,10 +599,13 @@ class Registers:
 
     def _ask_to_accept(self, proposal: Proposal, now_ms: int) -> None:
         base = self._highest_accepted(proposal)
+
+        # The module's docstring says when an unchanged value must be rewritten.
         unconfirmed = self._unconfirmed.get(proposal.register, 0)
         outranks_ours = not proposal.gives_way and 0 < base.version < unconfirmed
         proposal.must_write |= outranks_ours
         proposal.must_write |= proposal.register == SLOTS_REGISTER and not proposal.gives_way
+
         is_repeated = base.version > 0 and self._repeats_read(proposal, now_ms)
         proposal.must_write |= is_repeated
 
@@ -571,10 +613,12 @@ class Registers:
         try:
             successor = self._successor(proposal, base)
         except ChangeRefused as refusal:
-            if not (outranks_ours or is_repeated or self._is_news(proposal.register, base)):
+            must_decide_first = outranks_ours or is_repeated or self._is_news(proposal.register, base)
+            if not must_decide_first:
                 self._read_ms[proposal.register] = now_ms
                 self._fail(proposal, refusal, now_ms)
                 return
+
             # The register holds a newer value than we knew, and perhaps no member knows that it was accepted.
             # Decide it first. Otherwise every retry would be refused, and the members that it affects would
             # wait. Or a minority may hold our earlier attempt, which must not win after this refusal.
@@ -585,8 +629,10 @@ class Registers:
             self._decide(proposal, base, now_ms)
             return
 
+        # From here on a minority may hold our value, even if the round fails.
         if successor is not base and proposal.register != VOTERS:
             self._unconfirmed[proposal.register] = successor.version
+
         proposal.value = successor
         proposal.state = "accepting"
         proposal.unknown = proposal.unknown or proposal.refusal is None
@@ -619,17 +665,22 @@ class Registers:
         """The value to propose in this round; None if nothing changes and `base` is already decided."""
         if proposal.register == VOTERS:
             current = proposal.voter_set.as_value()
+            # Another member's change may be decided already, so it must be completed before ours.
             if base.version == current.version + 1:
                 proposal.adopted = True
                 return base
+
             data = freeze(proposal.change(current.data))
             return None if data == current.data else Value(current.version + 1, data)
+
         data = freeze(proposal.change(base.data))
         if data != base.data:
             if len(encode_news(RegisterNews(proposal.register, 0, data))) > VALUE_BYTES_MAX:
                 raise ChangeRefused(f"'{proposal.register}' would exceed {VALUE_BYTES_MAX} bytes: shorten it")
             return Value(base.version + 1, data)
-        if base.version == 0 or (base == self.decided.get(proposal.register) and not proposal.must_write):
+
+        is_decided = base == self.decided.get(proposal.register)
+        if base.version == 0 or (is_decided and not proposal.must_write):
             return None
         return base  # unchanged, but perhaps only a minority accepted it: rewriting it decides it
 
@@ -639,9 +690,11 @@ class Registers:
         proposal.replies[sender] = reply
         if not proposal.voter_set.has_quorum(proposal.replies):
             return
+
         if not proposal.adopted:
             self._decide(proposal, proposal.value, now_ms)
             return
+
         self._learn(VOTERS, proposal.value)  # we completed another member's change; now retry our own
         self._on_start(proposal, self.member_id, None, now_ms)
 
@@ -660,21 +713,25 @@ class Registers:
         self._on_note_ballot(proposal, sender, reply, now_ms)
         if sender in proposal.replies:
             return  # it has already agreed; this reply is to a repeated request
+
         if isinstance(reply, Declined):
             proposal.decliners.add(sender)
             if proposal.completes_leftover and proposal.voter_set.has_quorum(proposal.decliners):
                 self._on_rest(proposal, sender, reply, now_ms)  # their promises will rule it out
                 return
+
             # The old primary still has a lease, which may expire at any moment: retry soon.
             wait_ms = min(self.timing.declined_timeout_ms, DECLINED_FLOOR_MS << min(proposal.declined, 8))
             proposal.declined += 1
             proposal.wake_ms = min(proposal.wake_ms, now_ms + wait_ms)
             return
+
         proposal.against[sender] = None
         able = [member for member in proposal.voter_set.everyone() if member not in proposal.against]
         if not proposal.voter_set.has_quorum(able):
             self._on_rest(proposal, sender, reply, now_ms)
             return
+
         # Live voters will answer soon. Later attempts wait longer, in case the network is slow.
         proposal.await_others(self.timing.declined_timeout_ms * min(proposal.attempts, 8), now_ms)
 
@@ -700,17 +757,21 @@ class Registers:
         if now_ms >= proposal.deadline_ms:
             self._give_up(proposal, now_ms)
             return
+
         # Each attempt reserves some voters for us, so the backoff must be able to outlast that reservation.
         cap_ms = max(self.timing.backoff_cap_ms, self.timing.round_timeout_ms * 4 // 3)
         span_ms = min(cap_ms, self.timing.backoff_floor_ms << min(proposal.attempts - 1, 16))
         if proposal.gate:  # the gate may have promised to us: retry before its reservation expires
             span_ms = min(span_ms, self.timing.round_timeout_ms // 3)
+
         if proposal.gate != self.member_id:
             self.acceptor.let_others_in(proposal.register, proposal.ballot)
+
         has_rival = self.sparing or proposal.is_outbid
         if has_rival and proposal.gives_way and proposal.attempts >= READ_ROUNDS:
             self._next_in_queue(proposal, now_ms)  # the rival's round repairs the register too
             return
+
         proposal.state = "resting"
         proposal.wake_ms = min(now_ms + 1 + round(span_ms * self._random.random()), proposal.deadline_ms)
 
@@ -728,8 +789,10 @@ class Registers:
 
     def _enqueue(self, proposal: Proposal, now_ms: int) -> None:
         running = self._active.get(proposal.register)
+        # This proposal's round repairs the register too.
         if running is not None and running.gives_way:
             del self._active[proposal.register]
+
         if self.proposal_count >= PROPOSALS_MAX:
             error = ChangeRefused(
                 f"this member already has {PROPOSALS_MAX} changes under way; try again later"
@@ -756,12 +819,15 @@ class Registers:
             self._learn(proposal.register, value, ours=True)
         elif proposal.register == VOTERS and proposal.value is not None:
             self._learn(VOTERS, value, ours=True)
+
         if proposal.state == "accepting":
             self._unconfirmed.pop(proposal.register, None)
             self.accepted_by[proposal.register] = tuple(sorted(proposal.replies))
+
         if proposal.refusal is not None:
             self._fail(proposal, proposal.refusal, now_ms)
             return
+
         self._next_in_queue(proposal, now_ms)
         if proposal.part_of is None:
             self._actions.append(Decided(proposal.id, proposal.register, value))
@@ -786,6 +852,7 @@ class Registers:
         if not queue:
             self._waiting.pop(proposal.register, None)
             return
+
         following = queue.popleft()
         self._active[proposal.register] = following
         self._on_start(following, self.member_id, None, now_ms)
@@ -796,6 +863,7 @@ class Registers:
                 self._persist()
                 self._note_voter_set(ours=ours)
             return
+
         known = self.decided.get(register)
         if known is None or value.version > known.version:
             self.decided[register] = value
@@ -815,19 +883,23 @@ class Registers:
     # -- changing the voter set
 
     def _to_joint(self, change: VoterChange, data: Plain) -> Plain:
+        """The first step's change: the old set and the new one together."""
         current = self.voter_set
         assert isinstance(data, Mapping)
         if current.joining == change.target or (not current.joining and current.voters == change.target):
             return data  # the change is already under way, or complete
+
         if current.joining:
             raise ChangeRefused(f"the voter set is changing already (set {current.version})")
         if current.version != change.expected_version:
             raise ChangeRefused(
                 f"the voter set is {current.version} by now, expected {change.expected_version}"
             )
+
         return {"voters": current.voters, "joining": change.target}
 
     def _to_final(self, change: VoterChange, data: Plain) -> Plain:
+        """The third step's change: the new set alone."""
         current = self.voter_set
         if current.version == change.joint_version:
             return {"voters": current.joining, "joining": ()}
@@ -836,16 +908,20 @@ class Registers:
         raise ChangeRefused(f"the voter set is {current.version} by now, expected {change.joint_version}")
 
     def _advance_voter_change(self, change: VoterChange, done: Proposal, value: Value, now_ms: int) -> None:
+        """Starts what follows `done`: joint set, list of the registers, a rewrite of each, final set."""
         if self._voter_change is not change:
             return  # another part of the change has already failed
+
         if done.register == VOTERS:
             if not self.voter_set.joining:
                 self._voter_change = None
                 self._actions.append(Decided(change.id, VOTERS, self.voter_set.as_value()))
                 return
+
             change.joint_version = self.voter_set.version
             self._add_part(change, INVENTORY, lambda data: data, now_ms)
             return
+
         if done.register == INVENTORY:
             assert isinstance(value.data, tuple)
             change.names_left = [name for name in value.data if isinstance(name, str)]
@@ -853,9 +929,12 @@ class Registers:
             change.copies_running -= 1
             if change.names_left:  # a retry would start over, so only a lack of progress may end the change
                 change.deadline_ms = max(change.deadline_ms, self._deadline(now_ms, None))
+
+        # A part can fail at once, which ends the change. So that is checked after each.
         while change.names_left and change.copies_running < COPIES_AT_ONCE and self._voter_change is change:
             change.copies_running += 1
             self._add_part(change, change.names_left.pop(), lambda data: data, now_ms)
+
         if not change.names_left and change.copies_running == 0 and self._voter_change is change:
             self._add_part(change, VOTERS, lambda data: self._to_final(change, data), now_ms)
 

@@ -172,20 +172,25 @@ class Service(Membership):
         """Set while the members around us belong to another cluster. No new member may join ours then."""
         self.on_wrong_key: Callable[[str], None] | None = None
         """Gets the text of each warning about a sender with another gossip key."""
+
         self._me = me
         self._rng = rng
+
         self._state_writer = StateWriter(directory, encryption)
         saved_state = self._state_writer.saved_state
+        # Its command line may still name seeds, which would bring a removed member back.
         if self.join and was_removed(saved_state):
             _log.warning(
                 "this member was removed from its cluster and does not join by itself: use CLUSTER MEET,"
                 " or start it with an empty directory"
             )
             self.join = ()
+
         self._seal = Seal(secrets.token_bytes)
         self._seal.use(keyring)
         self.keyring = keyring
         self._codec = Codec(saved_state.cluster_id, self._seal)
+
         meta = Meta(
             host=me.host,
             port=me.port,
@@ -199,31 +204,39 @@ class Service(Membership):
             hostname=me.hostname,
             tls_port=me.tls_port,
         )
+
         try:
             super().__init__(MemberCore(saved_state, meta, config, rng, boottime_ms()))
         except MessageError as error:
             self._state_writer.close()
             raise self._state_writer.unusable(str(error)) from error
+
         self._datagrams: DatagramSockets | None = None
         self._is_exposed = False  # the bus listens on an address that other machines reach
         self._conversations: TcpExchanges | None = None
         self._tunnels: Tunnels | None = None
-        self._nap = trio.CancelScope()
+
+        self._nap = trio.CancelScope()  # the driving task's sleep; cancelled to wake it
         self._nap_end_ms = 0
         self._changed = trio.Event()
+
         self._to_write = trio.Event()
-        self._persist_wanted = False
+        self._persist_wanted = False  # the core waits for the next write
         self._fatal: StateError | None = None
         """An error that the driving task must raise to stop this member."""
-        self._pending: dict[int, _Pending] = {}
+
+        self._pending: dict[int, _Pending] = {}  # by proposal id
         self._left = False
+
         self.forming: Callable[[], bool] = self._is_forming
         """Whether our cluster is still being formed by members that started together.
 
         Until a slot is assigned, each of them may switch clusters as if it were alone, so all end up in one.
+
         """
         self._removal: Removed | None = None
-        self._to_go = trio.Event()
+        self._to_go = trio.Event()  # set with `_removal`
+
         self.admits: Callable[[str], bool] | None = None
         """Returns whether to accept messages from an IP address. None accepts all."""
         self.admits_without_key: Callable[[str], bool] | None = None
@@ -234,9 +247,10 @@ class Service(Membership):
         """The addresses that the names in `join` had at their last lookup."""
         self.on_exchange: Callable[[], None] = lambda: None
         """Called after another member's whole state has been merged into `topology`."""
-        self._dropped: Counter[str] = Counter()
+
+        self._dropped: Counter[str] = Counter()  # by reason
         self._repeats = Repeats()
-        self._logged_ms: dict[str, int] = {}
+        self._logged_ms: dict[str, int] = {}  # by reason: when a drop was last logged
         self._counts: Counter[str] = Counter()
 
     # -- queries ----------------------------------------------------------------------------------------
@@ -302,10 +316,13 @@ class Service(Membership):
         )
 
     def _is_open(self) -> bool:
+        """Whether any machine that reaches the bus could join, without a key or a password."""
         if not self._is_exposed or self.admits or self.admits_without_key:
             return False
+
         handover = self.handover()
-        return self._seal.accepts_plain or (handover is not None and not handover.password)
+        hands_keys_to_anybody = handover is not None and not handover.password
+        return self._seal.accepts_plain or hands_keys_to_anybody
 
     # -- commands ---------------------------------------------------------------------------------------
 
@@ -341,8 +358,10 @@ class Service(Membership):
     async def _outcome(
         self, proposal_id: int, half_way: Callable[[], Awaitable[None]] | None = None
     ) -> Value:
+        """Waits for the end of a proposal, and runs the caller's `half_way` between its two phases."""
         pending = self._pending[proposal_id] = _Pending()
         self.carry_out()
+
         try:
             if half_way is not None:
                 await pending.half_way.wait()
@@ -352,9 +371,12 @@ class Service(Membership):
                     self.carry_out()
             await pending.done.wait()
         finally:
+            # A proposal that has ended is no longer pending. So here the caller was cancelled, or `half_way`
+            # has failed.
             if self._pending.pop(proposal_id, None) is not None:
                 self.core.cancel(proposal_id, boottime_ms())
                 self.carry_out()
+
         if pending.error is not None:
             raise pending.error
         assert pending.value is not None
@@ -396,6 +418,8 @@ class Service(Membership):
             NoMajority, ChangeRefused: it is a voter and the voter set cannot be changed, or it is alive and
                 refuses. It then remains a member.
         """
+
+        # The vote goes first, because the member may be the only voter.
         deadline_ms = self.now_ms() + 2 * self.config.propose_timeout_ms
         while (voters := voters_without(member_id, self.topology)) is not None:
             try:
@@ -408,11 +432,14 @@ class Service(Membership):
             else:
                 if member_id not in voters:
                     break  # do not check again: a small cluster would soon make it a voter again
+
         lives = self.core.detector.members.status_of(member_id) in PRESENT
         self.forget(member_id)
         if not lives:
             self.save_soon()
             return
+
+        # A live member refuses by refuting its removal, which lists it again.
         with trio.move_on_after(DENIAL_MS / 1000):
             while self.core.detector.members.status_of(member_id) not in PRESENT:
                 await self.wait_changed(self.topology.version)
@@ -442,6 +469,8 @@ class Service(Membership):
         if self._conversations is None:
             raise OSError("the cluster bus is not running: start the service first")
         conversations = self._conversations
+
+        # A name may have several addresses. Only the last one's error reaches the caller.
         *others, last = await resolve(host, like=self.core.meta.host)
         for address in others:
             try:
@@ -466,26 +495,32 @@ class Service(Membership):
         with closing(self._state_writer), names_in_logs(lambda: self.core.topology.members):
             # A name in `bind` means its first IPv4 address, as for the client ports.
             bind = [(await resolve(each))[0] for each in self._me.bind or (self.core.meta.host,)]
+
             # All members need one family. Given a choice, each takes the resolver's first.
             has_both_families = len(set(map(family_of, bind))) > 1
             hosts = await resolve(self.core.meta.host, like=None if has_both_families else bind[0])
             host = next((each for each in hosts if each in bind), hosts[0])
+
             await self._check_start((host, self.bus_port))
             listeners = await self._bind(bind, host)
+
             try:
                 self.core.update_meta(replace(self.core.meta, host=host), boottime_ms())
-                await self._state_writer.save(self.core.saved_state)
+                await self._state_writer.save(self.core.saved_state)  # MemberCore requires it before `start`
+
                 async with trio.open_nursery() as nursery:
                     self._tunnels = tunnels = Tunnels(self._tunnel_host(), nursery)
                     self._conversations = TcpExchanges(
                         self.config, self._exchange_host(tunnels), Random(self._rng.getrandbits(64)), nursery
                     )
+
                     nursery.start_soon(self._drive)
                     nursery.start_soon(self._write)
                     search = SeedSearch(self, self._conversations, Random(self._rng.getrandbits(64)))
                     nursery.start_soon(search.run)
                     nursery.start_soon(self._go_when_removed)
                     nursery.start_soon(trio.serve_listeners, self._conversations.converse, listeners)
+
                     self.core.start(boottime_ms())
                     self.carry_out()
                     task_status.started(self.bus_port)
@@ -494,18 +529,22 @@ class Service(Membership):
                 if self._datagrams is not None:
                     self._datagrams.close()
                     self._datagrams = None
+
+                # We usually get here by cancellation, so the last save needs a shield.
                 with trio.move_on_after(CLOSE_TIMEOUT_MS / 1000, shield=True):
                     for listener in listeners:
                         await listener.aclose()
                     await self._state_writer.save(self.core.saved_state)
 
     def _is_early_repeat(self, action: Deliver) -> bool:
+        """Whether this vote went by TCP too recently to be sent again (repeats.py)."""
         match action.envelope.message:
             case RegisterRound((kind, register, ballot, *_)):
                 return not self._repeats.may_send((action.address, kind, register, ballot), boottime_ms())
         return False
 
     async def _check_start(self, address: Address) -> None:
+        """Raises StateError if we must not announce ourselves at `address` (start_checks.py)."""
         saved_state = self._state_writer.saved_state
         if not saved_state.members:  # a copy of a member that is alone contacts no other process
             return
@@ -522,11 +561,13 @@ class Service(Membership):
         port = self._me.bind_port or self.bus_port
         family = family_of(announced)
         addresses = [address for address in bind if family_of(address) is family] or bind
+
         listeners: list[trio.SocketListener] = []
         try:
             for address in addresses:
                 listeners += await trio.open_tcp_listeners(port, host=address)
             self._datagrams = DatagramSockets(addresses, port)
+
             hosts = (each.socket.getsockname()[0] for each in listeners)
             self._is_exposed = not all(ip_address(each).is_loopback for each in hosts)
         except OSError as error:
@@ -573,7 +614,9 @@ class Service(Membership):
         datagrams = self._datagrams
         assert datagrams is not None
         gathering = Alarm()
+
         while True:
+            # Sleep until a datagram arrives or a timer is due.
             self._nap_end_ms = self.core.next_due_ms()
             wait_ms = self._nap_end_ms - boottime_ms()
             if wait_ms > 0:
@@ -582,12 +625,15 @@ class Service(Membership):
                     await datagrams.wait_readable()
             else:
                 await trio.lowlevel.checkpoint()
+
             if self._fatal is not None:
                 raise self._fatal
             if self._left:
                 await trio.sleep_forever()
+
             await self._drain(datagrams)
-            if self._fire(datagrams) and self.core.quiet(boottime_ms()):
+            has_sent = self._fire(datagrams)
+            if has_sent and self.core.quiet(boottime_ms()):  # nothing is urgent: see GATHER_MS
                 await gathering.sleep(GATHER_MS)
                 await self._drain(datagrams)
                 self.carry_out()
@@ -596,9 +642,13 @@ class Service(Membership):
         """Runs the core's due work. Returns whether that sent any datagram."""
         now_ms = boottime_ms()
         sent_before = self._counts["out"]
+
         for address in datagrams.take_unreachable():
-            if self._tunnels is None or not self._tunnels.reaches(address):  # else a firewall has refused it
+            # If a tunnel reaches the member, it runs, and a firewall has refused the datagram.
+            is_firewalled = self._tunnels is not None and self._tunnels.reaches(address)
+            if not is_firewalled:
                 self.core.datagram_refused(address, now_ms)
+
         self.core.tick(now_ms)
         self.carry_out()
         return self._counts["out"] != sent_before
@@ -606,10 +656,13 @@ class Service(Membership):
     async def _drain(self, datagrams: DatagramSockets) -> None:
         """Handles the waiting datagrams in batches, so that a flood does not delay clients."""
         waiting = list(datagrams.receive(self.config.datagram_bytes_max, DATAGRAMS_PER_TURN * TURNS_MAX))
+
+        # An overloaded voter would never catch up if it answered every repetition of a request.
         if len(waiting) > BACKLOG_MIN and len(self.core.detector.members) > SMALL_CLUSTER:
             newest = without_repeats(waiting)
             self._dropped["backlog"] += len(waiting) - len(newest)
             waiting = newest
+
         for count, (data, source) in enumerate(waiting, 1):
             self._on_datagram(data, source)
             if count % DATAGRAMS_PER_TURN == 0:
@@ -621,9 +674,11 @@ class Service(Membership):
         while True:
             await self._to_write.wait()
             self._to_write = trio.Event()
+
             # A `Persist` that arrives during this write needs the next write, as this one lacks its votes.
             for_core, self._persist_wanted = self._persist_wanted, False
             await self._state_writer.save_surely(self.core.saved_state)
+
             if for_core:
                 self.core.persisted(boottime_ms())
                 self.carry_out()
@@ -634,15 +689,18 @@ class Service(Membership):
         """Returns None if the datagram is dropped."""
         self._counts["in"] += 1
         self._counts["bytes_in"] += len(data)
+
         try:
             if by_udp:  # a tunnel is admitted by the address of its connection
                 self._admit(source)
             envelope = self._codec.decode(data, self.config.datagram_bytes_max)
+
             if self._tunnels is not None:
                 self._tunnels.heard(envelope, source, by_udp=by_udp)
             if not isinstance(envelope.message, TunnelHello):
                 self.core.on_message(envelope, source, boottime_ms())
         except PeerError as error:
+            # The members of a cluster that our recovery has replaced still use its id.
             replaced = error.reason in ("cluster", "seal") and self._answer_predecessor(data, source)
             self._drop(error.reason, source, REPLACED if replaced else str(error))
             return None
@@ -663,22 +721,28 @@ class Service(Membership):
     def _answer_predecessor(self, data: bytes, source: Address) -> bool:
         """Sends the notice of our recovery if the datagram comes from a cluster that it replaced."""
         recovery = self.core.topology.recovery
-        for cluster_id in () if recovery is None else recovery.predecessors:
+        predecessors = () if recovery is None else recovery.predecessors
+        for cluster_id in predecessors:
             try:
                 envelope = self._codec.of(cluster_id).decode(data, self.config.datagram_bytes_max)
             except PeerError:
                 continue
+
             self.core.on_replaced_message(envelope, source, cluster_id)
             return True
         return False
 
     def _admit(self, source: Address) -> None:
+        """Raises PeerError if we take no messages from this address."""
         if self.admits is not None and not self.admits(source[0]):
             raise PeerError("network", NOT_ADMITTED)
+
+        # While we accept plain messages, a sender need not have the key.
         if self._seal.accepts_plain:
             self._admit_stranger(source)
 
     def _admit_stranger(self, source: Address) -> None:
+        """As `_admit`, for a sender that shows neither a key nor a password."""
         if self.admits is None and self.admits_without_key and not self.admits_without_key(source[0]):
             raise PeerError("network", PROTECTED)
 
@@ -723,15 +787,18 @@ class Service(Membership):
         conversations, tunnels = self._conversations, self._tunnels
         if conversations is None or tunnels is None:
             return
+
         now_ms = boottime_ms()
         for action in self.core.actions(now_ms):
             self._act(action, conversations, tunnels)
+
         # The core may have set an earlier timer. A command may have called us, and the socket loop would
         # sleep through a deadline that moves, so the driving task wakes and sets its own.
         if self.core.next_due_ms() < self._nap_end_ms:
             self._nap.cancel()
 
     def _send(self, action: Send | Deliver, conversations: TcpExchanges, tunnels: Tunnels) -> None:
+        """Sends a datagram. If the message is too large, a `Send` is dropped and a `Deliver` goes by TCP."""
         data = self._codec.encode(action.envelope)
         if len(data) <= self.config.datagram_bytes_max:
             self._post(data, action.address)
@@ -789,6 +856,7 @@ class Service(Membership):
                 level = logging.DEBUG if is_one_of_many else logging.INFO
                 _log.log(level, "member %s: %s -> %s", action.member, action.before.value, action.after.value)
         elif isinstance(action, Learned):
+            # A joint set is only a step on the way to the next one.
             if action.register == VOTERS and not (voter_set := VoterSet.from_value(action.value)).joining:
                 _log.info("voters are now %s", ", ".join(voter_set.voters))
             elif action.register == RECOVERY_REGISTER and self.core.topology.replaced:
@@ -842,6 +910,7 @@ class Service(Membership):
         if self.forming():
             self.core.detector.members.clear()  # they switch clusters by themselves
         self.core.move(cluster_id, records, voters, decided, boottime_ms())
+
         await self._state_writer.save_surely(self.core.saved_state)
         self.carry_out()
 
@@ -854,11 +923,14 @@ class Service(Membership):
             if removal is None:
                 continue
 
+            # The other members may lack data that we have, so it is saved before we go.
             await self.core.role.keep_data(removal)
             if not self.core.depart(removal, boottime_ms()):
                 continue
+
             _log.warning("this member was removed from cluster %s: it is alone now", self.cluster_id)
             self.join = ()
             self.carry_out()
             self.core.role.removed()
+
             await self._move(secrets.token_hex(ID_BYTES), (), VoterSet(1, (self.id,)), {})

@@ -67,6 +67,8 @@ class Settings:
             (name, None if each.value is None else each.value.encode(errors="surrogateescape"), each.revision)
             for name, each in sorted(self.by_name.items())
         )
+
+        # The first three fields make it look like a shard without a primary.
         data: dict[str, Plain] = {"primary": "", "in_sync": (), "epoch": 0, "revision": self.revision}
         if self.shard_numbers:
             data["shard-numbers"] = tuple(sorted(self.shard_numbers.items()))
