@@ -15,7 +15,7 @@ from typing import Final
 
 HERE: Final = str(Path(__file__).resolve().parent)
 PACKAGES: Final = frozenset(
-    {"bench", "chaos", "client", "console", "deploy", "gossip", "manage", "node", "router"}
+    {"bench", "chaos", "client", "console", "deploy", "foundation", "gossip", "manage", "node", "router"}
 )
 
 

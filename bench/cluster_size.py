@@ -33,7 +33,7 @@ from client.ports import free_ports
 from client.topology import Address
 from deploy.local.record import read_record
 from deploy.processes import send_signal
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 
 STEPS: Final = ("rest", "status", "restart", "kill", "scale")
 FAILOVER_LIMIT_S: Final = 15

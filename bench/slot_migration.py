@@ -31,7 +31,7 @@ from chaos.launching import ServerFailed
 from client.resp import encode_command
 from client.slot_moves import move_group
 from client.topology import Address, parse_address, parse_fields
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 
 MOVING: Final = 2_000  # slots, from 0 on
 EMPTY: Final = 5_461

@@ -23,7 +23,7 @@ from client.resp import ErrorReply, Reply
 from client.topology import Address, parse_info
 from deploy.local.adoption import Adopted
 from deploy.processes import identify
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 
 START_LIMIT_S: Final = 10.0
 

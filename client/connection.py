@@ -34,7 +34,7 @@ from client.tls import (
     open_stream,
 )
 from client.topology import Address, BadView, SlotMap, SlotRange, moved_target, parse_slots
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 
 TIMEOUT_MS: Final = 5_000  # default for connecting, and for each reply
 RECEIVE_BYTES: Final = 64 * 1024

@@ -15,7 +15,7 @@ from client.connection import Connection, NoAnswer
 from client.errors import Failed
 from client.resp import ErrorReply, Reply
 from client.topology import Address
-from gossip.slots import slot_ranges
+from foundation.slots import slot_ranges
 
 MIGRATION_TIMEOUT_MS: Final = 15_000  # for each reply of a node that is busy moving slots
 POLL_INTERVAL_S: Final = 0.02

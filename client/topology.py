@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from client.resp import ErrorReply, Reply
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 
 
 class BadView(Exception):

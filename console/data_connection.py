@@ -17,7 +17,7 @@ from client.units import size
 from console.actions import primaries
 from console.authentication import HttpRefusal, Json
 from console.text import bytes_of
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 RECEIVED_BYTES_MAX: Final = 4 << 20  # over one connection, which serves one HTTP request
 DATABASES_MAX: Final = 1 << 31

@@ -23,7 +23,7 @@ from console.data_connection import (
     open_key,
 )
 from console.text import bytes_of, cell, typed_glob
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 PAGE_KEYS: Final = 50  # a page ends with the SCAN step that reaches this number
 STEP_KEYS: Final = 50

@@ -17,8 +17,8 @@ from console.advice import advise
 from console.members import SampleRates, client_count, hit_ratio, percentile, shard_numbers, slow_log_of
 from deploy.advice.compression import compression_in_use
 from deploy.advice.hit_ratio import Measured, hit_ratio_advice
+from foundation.slots import SLOT_COUNT
 from gossip.shape import Shape
-from gossip.slots import SLOT_COUNT
 
 SLOW_ROWS_MAX: Final = 20
 WORDS_MAX: Final = 8

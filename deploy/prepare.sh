@@ -228,7 +228,7 @@ if ! fresh .venv/.built setup.py constraints.txt engine_build node/engine '(' -n
 fi
 
 # Seven processes that start at once would each compile the same Python files.
-if ! fresh .venv/.compiled gossip client node router chaos console deploy manage bench -name '*.py'; then
-    compile_python gossip client node router chaos console deploy manage bench || fail "Python files cannot be compiled (details: .venv/prepare.log)"
+if ! fresh .venv/.compiled foundation gossip client node router chaos console deploy manage bench -name '*.py'; then
+    compile_python foundation gossip client node router chaos console deploy manage bench || fail "Python files cannot be compiled (details: .venv/prepare.log)"
     printf '%s\n' "$identity" >.venv/.compiled
 fi

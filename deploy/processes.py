@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gossip.facilities import IfSupported
+from foundation.facilities import IfSupported
 from node.lifecycle.system_calls import move_arguments, pidfd_open, pidfd_send_signal
 
 PROC: Final = Path("/proc")

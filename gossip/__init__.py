@@ -1,1 +1,1 @@
-"""Membership, failure detection, leases and majority decisions. Imports no other Grapevine package."""
+"""Membership, failure detection, leases and majority decisions. Of ours, it imports only foundation."""

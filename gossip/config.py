@@ -8,8 +8,8 @@ three renewals or a probe that cannot finish within its interval. The error name
 from dataclasses import dataclass, fields
 from math import ceil, log10
 
+from foundation.timer_alignment import stretched_beat_ms
 from gossip.lease import renewal_ms
-from gossip.timer_alignment import stretched_beat_ms
 
 
 class GossipConfigError(ValueError):
@@ -62,7 +62,7 @@ class GossipConfig:
         lease_margin_ms: the primary ends its lease this much earlier than the voters do. It covers rounding,
             and the drift of two clocks over one lease (1,000 ppm of 800 ms is under 1 ms).
         beat_ms: timers that can wait are moved to multiples of this, so that they share wake-ups
-            (timer_alignment.py). 1 turns that off.
+            (foundation/timer_alignment.py). 1 turns that off.
         refused_check_ms: the least time between two checks of whether a member's process has ended.
         connect_timeout_ms: the timeout of a TCP connect.
         round_timeout_ms: the time scale of a register round, a few round trips. See `Timing` in proposal.py.

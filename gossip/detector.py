@@ -22,6 +22,7 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
+from foundation.timer_alignment import on_beat
 from gossip.actions import (
     CheckPort,
     CopyChanged,
@@ -70,7 +71,6 @@ from gossip.pacing import SMALL_CLUSTER, TokenBucket, pause_ms
 from gossip.probes import Probes
 from gossip.refusal import Refusals
 from gossip.suspicion import Suspicion
-from gossip.timer_alignment import on_beat
 
 type Action = (
     Send

@@ -69,7 +69,7 @@ cluster.
 from dataclasses import dataclass
 from typing import Final
 
-from gossip.timer_alignment import on_beat
+from foundation.timer_alignment import on_beat
 from gossip.topology import ShardView
 from gossip.votes import VoterSet
 

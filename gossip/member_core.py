@@ -25,6 +25,7 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
+from foundation.timer_alignment import on_beat
 from gossip import meeting
 from gossip.actions import (
     Announce,
@@ -78,7 +79,6 @@ from gossip.register import PersistVotes as RegisterPersist
 from gossip.register import SendVote as RegisterSend
 from gossip.removal import dismissal, farewell, is_counted_on, served_shard
 from gossip.saved_state import SavedState
-from gossip.timer_alignment import on_beat
 from gossip.topology import SHARD_PREFIX, SLOTS_REGISTER, ShardView, Topology, is_shard_register
 from gossip.views import Views, check_content
 from gossip.vote_handover import RollCall, StoppingMembers, spare_votes

@@ -29,6 +29,7 @@ from typing import Final
 
 import trio
 
+from foundation.alarm import Alarm
 from gossip.actions import (
     Announce,
     CheckPort,
@@ -47,7 +48,6 @@ from gossip.actions import (
     SendNotice,
     VotersTended,
 )
-from gossip.alarm import Alarm
 from gossip.config import GossipConfig
 from gossip.errors import WRONG_KEY_REASONS, PeerError
 from gossip.exchange import as_news

@@ -18,13 +18,13 @@ from itertools import groupby
 from types import MappingProxyType
 from typing import Final, Literal
 
+from foundation.slots import slot_ranges
 from gossip.follow_setting import FOLLOW_REGISTER, NOT_FOLLOWING, FollowSetting
 from gossip.machine import machine_of
 from gossip.recovery_register import RECOVERY_REGISTER, Recovery
 from gossip.search_register import NO_INDEXES, SEARCH_REGISTER, SearchIndexes
 from gossip.settings_register import NO_SETTINGS, SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Wish
-from gossip.slots import slot_ranges
 from gossip.votes import MessageError, Plain, VoterSet
 
 SLOT_COUNT: Final = 16384

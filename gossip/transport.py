@@ -21,9 +21,9 @@ from typing import Final
 
 import trio
 
+from foundation.facilities import IfSupported
 from gossip import kernel
 from gossip.errors import PeerError
-from gossip.facilities import IfSupported
 from gossip.messages import Address
 
 LENGTH_BYTES: Final = 4

@@ -19,10 +19,10 @@ from typing import Final
 
 import trio
 
+from foundation.facilities import IfSupported
 from gossip import kernel
 from gossip.detector import Detector
 from gossip.errors import PeerError
-from gossip.facilities import IfSupported
 from gossip.fallback import BlockProof, Fallback, is_answer, is_request
 from gossip.messages import Address, Codec, Envelope, TunnelHello
 from gossip.transport import FrameReader, connect, framed, send_frame

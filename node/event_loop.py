@@ -31,7 +31,7 @@ from typing import Final
 import trio
 import trio.lowlevel
 
-from gossip.alarm import alarm_clock
+from foundation.alarm import alarm_clock
 from node.engine.memory.checkpoints import is_halted
 from node.engine.scripts.long_work import LongWork
 from node.engine.sockets.pump import Pump

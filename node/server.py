@@ -31,10 +31,10 @@ from typing import Final
 import trio
 
 from client.topology import Address, BadView, parse_address
-from gossip.alarm import Alarm
+from foundation.alarm import Alarm
+from foundation.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from gossip.service import Service
 from gossip.state import StateError
-from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
 from node.acl.users import Users
 from node.apply_config import users_of, watch_config, watch_forecast, watch_renames

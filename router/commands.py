@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.command_table import CommandSpec
 from node.context import process_of
 from node.engine.proxy.forwarding import is_plain

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from gossip.state import replace_file
+from foundation.durable_files import replace_file
 from node.config.json_record import file_in, read_json_record, write_json_record
 from node.config.siblings import CONF_RECORD, OWN_CONF_RECORD
 

@@ -15,7 +15,7 @@ from typing import Final, NoReturn
 import trio
 
 from client.host_names import resolving
-from gossip.facilities import IfSupported
+from foundation.facilities import IfSupported
 from node.network.boundary import boundary
 from node.network.tcp_health import LOST_RETRANSMISSIONS, retransmit_every_second
 from router.time_limits import NODE_DEADLINE_MS, NODE_KEEPALIVE_S, NODE_PROBES, REDIAL_S

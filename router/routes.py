@@ -12,7 +12,7 @@ final more often than a refused connection.
 from dataclasses import dataclass
 from typing import Protocol
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from gossip.topology import MemberView, Topology
 from node.network.endpoints import redirection
 

@@ -30,11 +30,11 @@ import trio
 from client.login import Login, log_in_as
 from client.tls import present_tls
 from client.topology import Address
-from gossip.alarm import Alarm
+from foundation.alarm import Alarm
+from foundation.slots import SLOT_COUNT
+from foundation.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from gossip.service import Service
-from gossip.slots import SLOT_COUNT
 from gossip.state import StateError, await_directory
-from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.acl.cluster_users import ClusterUsers
 from node.apply_config import users_of, watch_config, watch_renames
 from node.cluster.announcement import PORT_MAX, announced, is_own_port_secure, parse_seeds, watch_announcement

@@ -18,6 +18,7 @@ OUTSIDE_THE_MANUAL = [*ROOT.glob("*.md"), *ROOT.glob("changelogs/*.md")]
 PAGES = [path for path in DOCUMENTS if path.name != "README.md"]
 SOURCES = (
     "client/",
+    "foundation/",
     "gossip/",
     "node/",
     "router/",
@@ -174,7 +175,7 @@ def test_a_page_is_named_after_its_title() -> None:
 def test_a_users_page_names_no_commit_and_no_source_of_a_node() -> None:
     pages = [page for folder in ("start", "use", "operate") for page in (ROOT / "docs" / folder).glob("*.md")]
     assert pages
-    internal = re.compile(r"commit [0-9a-f]{7,}|\b(?:node|gossip|router)/[\w/]+\.p[xy]")
+    internal = re.compile(r"commit [0-9a-f]{7,}|\b(?:node|foundation|gossip|router)/[\w/]+\.p[xy]")
     assert [(page.name, found) for page in pages for found in internal.findall(page.read_text())] == []
 
 

@@ -22,7 +22,7 @@ DEPLOY = (
     *("operations", "machines", "apply", "kubernetes", "helm", "packaging"),
 )
 ORDER = (
-    *("gossip", "node/__init__.py", "node/engine", "client"),
+    *("foundation", "gossip", "node/__init__.py", "node/engine", "client"),
     *(f"node/{name}" for name in NODE),
     *("engine_build", "router", "deploy"),
     *(f"deploy/{name}" for name in DEPLOY),

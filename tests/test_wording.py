@@ -8,7 +8,7 @@ from client.phrases import Cause, Phrase
 from node.engine.requests.reply import LEASE_ENDED_MARK
 from tests.support.import_graph import ROOT
 
-PACKAGES = ("client", "console", "deploy", "gossip", "manage", "node", "router")
+PACKAGES = ("client", "console", "deploy", "foundation", "gossip", "manage", "node", "router")
 WORDS = r"""[bf]?"([^"]*[A-Za-z'] [a-z][^"]*| [a-z]+ )\""""
 DECISIONS = [
     re.compile(each)

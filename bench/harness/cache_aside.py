@@ -9,7 +9,7 @@ from bench.harness.client import Client
 from chaos.launching import ServerFailed
 from client.resp import encode_command
 from client.topology import parse_address
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 
 BATCH: Final = 50  # reads that travel together
 SETTLE_S: Final = 60.0

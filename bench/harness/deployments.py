@@ -16,7 +16,7 @@ from chaos.launching import READY_S, ServerFailed
 from client.ports import free_port
 from client.resp import encode_command
 from client.topology import parse_fields
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 
 PASSWORD: Final = "secret"
 SHARDS: Final = [range(SLOT_COUNT * at // 3, SLOT_COUNT * (at + 1) // 3) for at in range(3)]

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from client.resp import encode_command
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 NUMBER: Final = "__rand_int__"  # the probe and redis-benchmark put a key's number here, in twelve digits
 KEY: Final = "KEY"  # stands for the key in a request

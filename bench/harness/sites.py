@@ -14,7 +14,7 @@ from client.resp import encode_command
 from client.topology import parse_fields
 from deploy.local.bus_key import bus_key_file
 from deploy.local.spawn import grapevine_argv
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 
 DATABASES: Final = 512
 TAG: Final = b"{sweep-5}"  # in a slot of the first shard, with up to 100 shards

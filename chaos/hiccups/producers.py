@@ -15,7 +15,7 @@ from client.connection import TIMEOUT_MS, WriteOutcome, WriteResult
 from client.inspection.cluster_view import timed_out
 from client.resp import ErrorReply, encode_command
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 EVERY_S: Final = 0.1
 LEAVE_EVERY_S: Final = 0.25  # so that the connections of a long pause fit into a server's listen queue

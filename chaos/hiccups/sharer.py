@@ -17,7 +17,7 @@ from chaos.hiccups.producers import RETRIED_CODES, RETRY_PAUSE_S, Producer
 from chaos.scenarios.watch import Way
 from client.resp import ErrorReply, Reply, ReplyParser, encode_command
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 ATTEMPTS: Final = 16
 RELOAD_TIMEOUT_MS: Final = 1_000

@@ -19,7 +19,7 @@ from client.resp import ErrorReply, Reply, encode_command
 from client.tls import Stream, close_at_once, open_stream
 from client.topology import Address, moved_target
 from deploy.local.spawn import grapevine_argv
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 WRITERS: Final = 4
 REST_S: Final = 0.01

@@ -56,8 +56,8 @@ from client.topology import parse_info
 from deploy.local.access.tls_files import ca_file
 from deploy.local.adoption import Adopted
 from deploy.processes import ProcessKey, command_line, is_alive, send_signal
+from foundation.slots import slot_of
 from gossip.recovery_plan import find_survivors
-from gossip.slots import slot_of
 
 PORTS: Final = 20  # the size of the port range of a region's nodes
 FREEZE_S: Final = 1.5  # longer than the application waits for a reply

@@ -27,7 +27,7 @@ from deploy.local.access.password import read_password
 from deploy.local.access.tls_files import ca_file
 from deploy.local.adoption import find_running
 from deploy.local.record import ClusterRecord, read_record
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 PATIENCE_S: Final = 120  # for anything that must happen; only a failing run waits that long
 POLL_S: Final = 0.1

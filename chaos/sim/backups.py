@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from chaos.sim.checkers import Violation
 from client.errors import NotYet
 from client.topology import Address
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.manifest import Manifest, Ranges, slot_set
 from node.backups.primaries import Primary, check_slots, manifest_of
 from node.backups.restore import BadBackup, ShardRestore

@@ -28,8 +28,8 @@ from client.inspection.node_view import NodeView, parse_view
 from client.topology import Address, parse_nodes
 from deploy.advice.room import NodeSize, resize_shortages
 from deploy.kubernetes.pod_rules import Change, PodRules, Stated
+from foundation.slots import SLOT_COUNT
 from gossip.shape import SHAPE_REGISTER, Shape
-from gossip.slots import SLOT_COUNT
 from gossip.topology import Topology
 from node.cluster.replies import nodes_text, to_do
 

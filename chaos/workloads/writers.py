@@ -16,7 +16,7 @@ from chaos.workloads.history import History
 from chaos.workloads.writer_core import WriterCore
 from client.connection import ClusterClient, WriteOutcome, WriteResult
 from client.topology import Address
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 
 TAGS_PER_GROUP: Final = 64
 KEY_TTL_S: Final = 6 * 3600  # cleans up after a killed run; far longer than any run

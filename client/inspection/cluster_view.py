@@ -8,7 +8,7 @@ from client.errors import Obstacle, obstacle_of
 from client.inspection.member_health import state_text
 from client.inspection.node_view import NodeView, Views
 from client.topology import Address, NodeLine
-from gossip.slots import numbered
+from foundation.slots import numbered
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ from client.inspection.member_health import (
 )
 from client.inspection.node_view import NodeView, Views
 from client.topology import Address
-from gossip.slots import SLOT_COUNT, slot_ranges
+from foundation.slots import SLOT_COUNT, slot_ranges
 
 MEMBER_STATES: Final = frozenset(
     {

@@ -31,8 +31,8 @@ from client.topology import (
     parse_slots,
 )
 from client.user_figures import UserFigures, parse_users
+from foundation.slots import SLOT_COUNT
 from gossip.machine import machine_of
-from gossip.slots import SLOT_COUNT
 from node.engine.requests.reply import POLL_NAME
 
 COLD_KEY_BYTES = 52  # the RAM for a short key whose value is on disk

@@ -10,7 +10,7 @@ from client.connection import NoAnswer
 from client.errors import Failed
 from client.resp import Reply
 from client.topology import Address
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 
 MEASURES: Final = {"slots": "", "keys": "key-count", "memory": "memory-bytes", "ops": "cpu-usec"}
 """The quantities that can be balanced, with their names in CLUSTER SLOT-STATS."""

@@ -16,7 +16,7 @@ from client.inspection.member_health import NEARLY_FULL
 from client.inspection.namespace_usage import node_usage, total_usage
 from client.inspection.node_view import NodeView, Views
 from client.units import duration, percent, size
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.monitoring.hit_ratio import (
     CURVE,
     NAMESPACE_PREFIX,

@@ -20,7 +20,7 @@ from deploy.operations.rebalancing import room_warning
 from deploy.operations.roles import planned_nodes
 from deploy.spec.hiding import RUNNING, hiding_changes
 from deploy.spec.settings import SharedSettings
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.config.config import Config
 
 OVER_LIMIT: Final = 0.05  # a node that is merely full exceeds its limit by less

@@ -27,7 +27,7 @@ from deploy.backups.backup_files import files_with
 from deploy.backups.nodes_key import find_key_file
 from deploy.backups.single_file import claimed, names_a_file, receive_file
 from deploy.backups.survivors import begin_salvage
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.attempts import with_snapshots
 from node.backups.manifest import Manifest
 from node.backups.primaries import Primary, open_all

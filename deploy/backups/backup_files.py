@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from client.errors import Failed
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.local_copies import LocalCopies
 from node.backups.manifest import (
     BYTES_MAX,

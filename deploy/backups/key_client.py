@@ -22,7 +22,7 @@ from client.inspection.node_view import observe
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, SlotMap, SlotRange, moved_target
 from deploy.backups.backup import Members, find_slot_ranges
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.engine.commands.key_picker import PickedKey
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.structures.whole_databases import database_of

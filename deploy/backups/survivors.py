@@ -14,8 +14,8 @@ from client.inspection.member_health import majority_problem
 from client.inspection.node_view import observe
 from client.inspection.survivors import survey_members
 from client.topology import Address, BadView
+from foundation.slots import SLOT_COUNT
 from gossip.recovery_plan import ShardPlan, address_of, copy_of, find_survivors, plan_shards
-from gossip.slots import SLOT_COUNT
 from node.backups.manifest import joined, slot_set, write_slots
 from node.backups.primaries import Primary, all_learn, close_all, open_all
 

@@ -22,7 +22,7 @@ from deploy.spec.facts import Facts, Overrides
 from deploy.spec.settings import DEFAULT_USER, USER
 from deploy.spec.spec import Ending
 from deploy.spec.users import keeps_out
-from gossip.state import replace_file
+from foundation.durable_files import replace_file
 from node.acl.users import DEFAULT
 from node.config.config_file import split_rules
 from node.config.json_record import read_json_record, write_json_record

@@ -28,7 +28,7 @@ from deploy.following.switch_checks import (
 )
 from deploy.following.traffic import Traffic, read_traffic, used_commands
 from deploy.following.users import extra_users, user_findings
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.commands import commands_by_name
 from node.engine.structures.foreign_types import is_command_of
 from node.engine.structures.whole_databases import home_of

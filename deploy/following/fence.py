@@ -21,7 +21,7 @@ from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from deploy.following.actions import Request, Sleep, Steps, call, read_progress, send, send_follow
 from deploy.following.side import SEAL, Layout, Words
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 REPLICAS: Final = "min-replicas-to-write"
 LAG: Final = "min-replicas-max-lag"

@@ -19,7 +19,7 @@ from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, encode_command
 from deploy.following.sample import READS
 from deploy.following.side import Layout, Side, Words, databases
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.apply_config import limit_collections
 from node.commands import all_commands
 from node.config.config import Config

@@ -20,7 +20,7 @@ from client.inspection.node_view import NodeView
 from client.resp import ErrorReply, Reply
 from deploy.following.follower import read_progress
 from deploy.following.side import Layout, Words, databases, for_each, used_databases
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.structures.whole_databases import home_of
 
 # Writers wait during the comparison, so large values are compared by length, strings also by their start.

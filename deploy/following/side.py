@@ -21,7 +21,7 @@ from client.resp import Reply, encode_command
 from client.tls import using_tls
 from client.topology import Address
 from deploy.activity.monitor import read_monitor
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.engine.structures.whole_databases import prefix_of
 
 Words = Sequence[bytes | str | int]

@@ -19,7 +19,7 @@ from client.inspection.node_view import NodeView
 from client.topology import Address, parse_info
 from deploy.activity.monitor import parse_lines
 from deploy.following.side import Layout, Side, for_each, pairs, used_databases
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.commands import commands_by_name, find_command
 from node.engine.requests.reply import CommandError
 from node.engine.structures.whole_databases import prefix_of

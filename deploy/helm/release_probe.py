@@ -28,7 +28,7 @@ from client.login import Login, log_in_as
 from client.resp import ErrorReply
 from client.tls import speak_tls, trusting
 from client.topology import Address, BadView, parse_slots
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.config.config_file import read_password_file
 
 TIMEOUT_MS: Final = 10_000

@@ -45,11 +45,11 @@ from deploy.kubernetes.router_turn import CALM_S, NAMED_CALM_S, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.kubernetes.snapshot_room import SnapshotRoom
 from deploy.kubernetes.stateful_set import StatefulSet
+from foundation.slots import SLOT_COUNT
 from gossip.machine import UNKNOWN_MACHINE
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import BUS_PORT_OFFSET, Service
 from gossip.shape import Shape, ShapeError
-from gossip.slots import SLOT_COUNT
 from gossip.state import StateError
 from gossip.topology import Topology
 from node.backups.offsite import password_of

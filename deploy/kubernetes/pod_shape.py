@@ -25,10 +25,10 @@ from deploy.kubernetes.last_copy import SAVE_S
 from deploy.kubernetes.pod_rules import Change, PodRules, Stated
 from deploy.kubernetes.service_account import ServiceAccount
 from deploy.kubernetes.stateful_set import BRIEF_S, StatefulSet
+from foundation.slots import SLOT_COUNT
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import Service
 from gossip.shape import SHAPE_REGISTER, Shape, Wish
-from gossip.slots import SLOT_COUNT
 from gossip.topology import Topology
 from node.monitoring.info import render
 from node.server import Node

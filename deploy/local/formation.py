@@ -25,7 +25,7 @@ from client.inspection.member_health import is_left_out
 from client.inspection.node_view import NodeView
 from client.text import some
 from deploy.spec.plan import ClusterPlan, ProcessPlan
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 
 # A command is not resent before its effect can be visible. A vote takes tens of milliseconds.
 RESEND_MS: Final = 1_000

@@ -20,8 +20,8 @@ from deploy.local.launched import Launched
 from deploy.local.life import Stage
 from deploy.processes import bytes_read
 from deploy.spec.plan import ClusterPlan
+from foundation.slots import SLOT_COUNT
 from gossip.pacing import pause_ms
-from gossip.slots import SLOT_COUNT
 
 POLL_INTERVAL_MS: Final = 40  # between two polls of all processes
 POLL_PER_PROCESS_MS: Final = 5  # each poll loads every member, so large clusters are polled less often

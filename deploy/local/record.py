@@ -28,7 +28,8 @@ from deploy.local.access.password import read_processes_conf
 from deploy.processes import ProcessKey, is_alive, open_files
 from deploy.spec.plan import ClusterPlan, ClusterSettings
 from deploy.spec.settings import SharedSettings
-from gossip.state import LOCK_FILE, replace_file
+from foundation.durable_files import replace_file
+from gossip.state import LOCK_FILE
 from node.config.siblings import LAUNCHER_LOCK
 
 FORMAT: Final = 1

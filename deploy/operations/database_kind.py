@@ -26,7 +26,7 @@ from client.phrases import Cause
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from deploy.operations.kind_plan import KindPlan, ShardFacts
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.primaries import TRY_AGAIN, first_failure
 from node.cluster.time_limits import FREEZE_S
 from node.databases import SETTING

@@ -12,7 +12,7 @@ from client.inspection.databases import held_by
 from client.inspection.finding import Finding
 from client.inspection.namespace_usage import total_usage
 from client.units import size
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.manifest import parse_slots, slot_set
 from node.engine.structures.whole_databases import home_of, prefix_of
 

@@ -28,7 +28,7 @@ from client.inspection.discovery import OF_ANOTHER_CLUSTER, explain_no_answer
 from client.inspection.node_view import POLLING
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, NodeFields, NodeLine, parse_info, parse_nodes, split_node_line
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.engine.structures.whole_databases import database_of
 from router.proxy.fan_out import SLOT_BITS
 

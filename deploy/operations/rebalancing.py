@@ -23,7 +23,7 @@ from deploy.operations.consent import is_accepted
 from deploy.operations.failovers import spread_primaries
 from deploy.operations.placement import repair_placement
 from deploy.operations.scale_memory import check_moves
-from gossip.slots import slot_ranges
+from foundation.slots import slot_ranges
 from node.slots.shape_planner import PlannedNode
 from node.slots.slot_balance import Move, plan_moves
 

@@ -35,7 +35,7 @@ from client.errors import Failed
 from client.ports import BUS_OFFSET, LOCAL_HOST
 from client.topology import Address, EndpointPorts
 from deploy.spec.settings import NO_SETTINGS, SharedSettings
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.config.config import Config, ConfigError
 from node.config.namespace_definitions import check_typed_lines
 from node.config.parameter_kinds import BadValue

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.phrases import Cause
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.backup_commands import BackupCommands
 from node.backups.cluster_state import ClusterState
 from node.backups.dump import DumpStage, ShardDump

@@ -15,7 +15,7 @@ import json
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Final
 
-from gossip.slots import SLOT_COUNT, slot_ranges
+from foundation.slots import SLOT_COUNT, slot_ranges
 
 FORMAT: Final = 1
 MANIFEST: Final = "manifest.json"

@@ -18,7 +18,7 @@ from client.errors import Failed, NotYet, Occupied
 from client.phrases import Cause
 from client.resp import ErrorReply, Reply
 from client.topology import Address
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.manifest import Manifest, Ranges, ShardFile, parse_slots, write_slots
 from node.backups.strays import judge_strays
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.manifest import Ranges, slot_set
 from node.backups.present_keys import limit_for_loading
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder

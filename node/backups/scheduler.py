@@ -19,7 +19,7 @@ import trio
 from client.errors import Failed
 from client.login import Login, log_in_as
 from client.topology import Address
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.backups.kept import take_inventory
 from node.backups.local_backup import make_kept, send_to_all
 from node.backups.offsite import Result, job_of, password_of, run_job

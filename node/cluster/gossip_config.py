@@ -1,7 +1,7 @@
 """The timings of gossip and votes, from the parameters. Nodes and routers use the same."""
 
+from foundation.timer_alignment import IDLE_BEAT_MS
 from gossip.config import GossipConfig, GossipConfigError
-from gossip.timer_alignment import IDLE_BEAT_MS
 from node.config.config import Config, StartError
 
 

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from foundation.durable_files import replace_file
 from gossip.handover import Handover
 from gossip.sealing import PLAIN, Keyring
 from gossip.service import Service
-from gossip.state import replace_file
 from node.acl.member_login import is_own
 from node.config.config import Config, StartError
 from node.config.config_file import replace_file as replace_text

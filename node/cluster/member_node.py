@@ -21,7 +21,7 @@ import trio
 
 from client.connection import NoAnswer
 from client.topology import Address
-from gossip.alarm import Alarm
+from foundation.alarm import Alarm
 from gossip.register import ChangeRefused, NoMajority
 from gossip.service import Service
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology, shard_register

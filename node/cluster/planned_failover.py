@@ -33,8 +33,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
+from foundation.slots import SLOT_COUNT
 from gossip.register import ChangeRefused, NoMajority
-from gossip.slots import SLOT_COUNT
 from gossip.topology import ShardView, shard_register
 from node.cluster.relaying_routers import RelayingRouters
 from node.cluster.shard_register import step_down_change

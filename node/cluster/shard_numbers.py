@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from gossip.slots import SLOT_COUNT, numbered
+from foundation.slots import SLOT_COUNT, numbered
 
 if TYPE_CHECKING:
     from gossip.topology import Topology

@@ -26,12 +26,12 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from foundation.slots import slot_ranges
+from foundation.timer_alignment import next_beat_ms
 from gossip.member_role import MemberRole, Workload
 from gossip.membership import Membership
 from gossip.pre_vote import Verdict
 from gossip.register import ChangeRefused, NoMajority
-from gossip.slots import slot_ranges
-from gossip.timer_alignment import next_beat_ms
 from gossip.topology import MemberView, ShardView, shard_register
 from node.cluster.copy_search import CopySearch
 from node.cluster.durability import Durability

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from foundation.slots import slot_of
 from gossip.errors import PeerError
 from gossip.recovery_messages import RecoveryOrder
 from gossip.service import BUS_PORT_OFFSET, MeetRefused
 from gossip.shape import SHAPE_REGISTER, Shape, ShapeError, wanting, wanting_without
-from gossip.slots import slot_of
 from gossip.topology import SLOT_COUNT, MemberView
 from gossip.votes import MessageError
 from node.cluster.election import ElectionState

@@ -14,7 +14,7 @@ from functools import cache
 from itertools import product
 from typing import TYPE_CHECKING, Final
 
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.command_table import KeySpec, command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown
 from node.commands.slot_migration import read_slot, shard_role_of

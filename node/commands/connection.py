@@ -9,7 +9,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.cluster.member_node import ClusterNode
 from node.command_table import command
 from node.commands import monitor, pubsub

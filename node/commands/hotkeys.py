@@ -9,7 +9,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from gossip.slots import SLOT_COUNT, slot_ranges
+from foundation.slots import SLOT_COUNT, slot_ranges
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.help import help_row

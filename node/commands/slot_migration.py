@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.phrases import Cause
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.cluster.replies import is_hidden, leads
 from node.command_table import command
 from node.commands.arguments import SYNTAX_ERROR, integer, shown, wrong_subcommand

@@ -12,7 +12,7 @@ from os.path import exists, isabs
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
 
-from gossip.state import replace_file
+from foundation.durable_files import replace_file
 from node.config.json_record import read_json_record, write_json_record
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.data.translation import Translation
 from node.engine.structures.whole_databases import home_of
 

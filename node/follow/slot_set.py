@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 
 type SlotSet = int
 ALL_SLOTS: Final[SlotSet] = (1 << SLOT_COUNT) - 1

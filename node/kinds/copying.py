@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.config.namespace_definitions import DEFAULT
 from node.context import leads_stream, node_of
 from node.databases import memcached_conflict, used_places

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 lazy import tempfile  # it would cost every server memory
 
-from gossip.facilities import IfSupported
+from foundation.facilities import IfSupported
 
 # The same on every architecture that we run on. glibc has functions for them only since 2.36.
 _PIDFD_SEND_SIGNAL: Final = 424

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from gossip.alarm import Alarm
-from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
+from foundation.alarm import Alarm
+from foundation.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import Config, StartError
 from node.engine.memory.resident import limit_resident, review_with
 from node.engine.requests.queries import QUERIES

@@ -8,7 +8,7 @@ from __future__ import annotations
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.engine.requests.steps import Steps
 from node.monitoring.prometheus_format import Exposition, Tally
 from node.slot_databases import used_databases

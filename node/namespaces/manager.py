@@ -22,8 +22,8 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol
 
+from foundation.durable_files import replace_file
 from gossip.register import ChangeRefused, NoMajority
-from gossip.state import replace_file
 from node.config.config import Config, StartError
 from node.config.namespace_definitions import Definition, Definitions, from_text, to_text
 from node.config.own_paths import NAMESPACES_FILE, own_path

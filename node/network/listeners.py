@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from typing import Any, Final
 
 from client.ports import LOCAL_HOST
-from gossip.facilities import IfSupported
+from foundation.facilities import IfSupported
 from node.config.config import Config, StartError
 from node.config.service_parameters import LOCAL_PORT, OWN_PORT
 from node.network.kept_listeners import KEPT

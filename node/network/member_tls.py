@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.tls import MEMBER_NAME, as_member, speak_tls, trusting
-from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms
+from foundation.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import SetError, StartError
 from node.config.key_file import gossip_key_file
 from node.config.tls_parameters import (

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from gossip.facilities import IfSupported
+from foundation.facilities import IfSupported
 from node.engine.requests.session import Session
 from node.engine.sockets.channels import is_channel_fd
 

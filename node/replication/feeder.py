@@ -28,7 +28,7 @@ from math import inf
 from operator import attrgetter
 from typing import TYPE_CHECKING, NoReturn
 
-from gossip.timer_alignment import IDLE_BEAT_MS, next_beat_ms, on_beat
+from foundation.timer_alignment import IDLE_BEAT_MS, next_beat_ms, on_beat
 from node.engine.data.field_expiry import expiring_hash
 from node.engine.data.idempotency_expiry import idempotent_stream
 from node.engine.data.rdb import VERSION_FIELDS, SnapshotError

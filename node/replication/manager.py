@@ -21,7 +21,7 @@ from typing import Final
 
 import trio
 
-from gossip.alarm import Alarm
+from foundation.alarm import Alarm
 from node.config.config import Config
 from node.config.tls_parameters import asks_members_for_tls
 from node.engine.commands.slot_writer import SlotWriter

@@ -13,7 +13,7 @@ import json
 import logging
 from typing import TYPE_CHECKING
 
-from gossip.state import replace_file
+from foundation.durable_files import replace_file
 from node.config.config import StartError
 from node.config.own_paths import REPLICA_OF_FILE, own_path
 from node.replication.events import ReplicationListener

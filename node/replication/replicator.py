@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from client.resp import encode_command
-from gossip.timer_alignment import IDLE_BEAT_MS, on_beat
+from foundation.timer_alignment import IDLE_BEAT_MS, on_beat
 from node import shard_state
 from node.engine.data.rdb import Decoder, SnapshotError
 from node.engine.requests.engine import Engine

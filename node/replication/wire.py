@@ -13,7 +13,7 @@ from typing import Protocol
 import trio
 
 from client.host_names import resolving
-from gossip.facilities import IfSupported
+from foundation.facilities import IfSupported
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
 from node.engine.sockets.tls import TlsContext, TlsStream

@@ -18,7 +18,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.engine.requests.queries import CountedList
 from node.engine.structures.whole_databases import home_of
 from node.follow.slot_set import SlotSet, from_ranges, union

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from client.resp import encode_command
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.context import leads_stream, process_with
 from node.engine.data.database_layout import Place
 from node.engine.requests.followed_stream import applying_session

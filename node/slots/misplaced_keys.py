@@ -17,8 +17,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from client.text import some
+from foundation.slots import SLOT_COUNT
 from gossip.register import ChangeRefused, NoMajority
-from gossip.slots import SLOT_COUNT
 from gossip.topology import shard_register
 from node.slot_databases import filled_slots, slot_size
 from node.slots.slot_host import SlotHost

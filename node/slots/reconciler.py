@@ -19,10 +19,10 @@ from functools import partial
 from typing import Final
 
 from client.text import some
+from foundation.slots import SLOT_COUNT, slot_ranges
 from gossip.pacing import pause_ms
 from gossip.register import ChangeRefused, NoMajority
 from gossip.shape import SHAPE_REGISTER, Wish, settling
-from gossip.slots import SLOT_COUNT, slot_ranges
 from gossip.topology import SLOTS_REGISTER, ShardView, Topology
 from node.engine.requests.reply import CommandError
 from node.slot_databases import filled_slots, used_databases

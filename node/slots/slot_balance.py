@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 
 LEAST: Final = 0.01  # the weight of an empty slot relative to an average one; it may get keys later
 

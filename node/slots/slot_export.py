@@ -27,8 +27,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
+from foundation.slots import SLOT_COUNT
 from gossip.register import ChangeRefused, NoMajority
-from gossip.slots import SLOT_COUNT
 from gossip.topology import SLOTS_REGISTER, ShardView, shard_register
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
+from foundation.slots import SLOT_COUNT
 from gossip.membership import Membership
 from gossip.register import Change, ChangeRefused, NoMajority
-from gossip.slots import SLOT_COUNT
 from gossip.topology import (
     SLOTS_REGISTER,
     ShardView,

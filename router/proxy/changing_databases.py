@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.proxy.borrowed import NodeWatch
 from node.kinds.change import KindChange, Stage
 from router.proxy.dedicated_connections import keys_of

@@ -15,7 +15,7 @@ import trio
 
 from client.resp import encode_command
 from client.topology import parse_address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.command_facts import WHILE_WAITING, Timeout
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend

@@ -124,7 +124,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.inspection.crossslot import SPLITS
-from gossip.alarm import Alarm
+from foundation.alarm import Alarm
 from node.command_facts import ProxyRule
 from node.commands import all_commands, commands_by_name, find_command
 from node.commands.arguments import shown

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from client.resp import encode_array, encode_bulk, encode_command
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.commands import find_command
 from node.commands.slot_migration import read_slot
 from node.engine.commands.hll_commands import count_union

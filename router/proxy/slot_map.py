@@ -16,7 +16,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from client.topology import Address, BadView, parse_address
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.commands.cluster import MEMBER_NOTE
 from node.context import process_of
 from node.engine.proxy.forwarding import is_plain

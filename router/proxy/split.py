@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from client.resp import encode_command
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.requests.databases import name_refusal
 from node.engine.requests.reply import CommandError
 from router.proxy import fan_out

@@ -6,7 +6,7 @@ import pytest
 
 from chaos.workloads.writers import Load, SlotGroup, tags_for
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 
 
 def test_tags_fall_into_their_group_and_into_different_slots() -> None:

@@ -5,7 +5,7 @@ import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.local import LocalCluster
 from tests.cluster.slot_moves import until_over
 from tests.support.waiting import wait_until

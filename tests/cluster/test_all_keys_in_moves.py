@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from redis import ResponseError
 
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from tests.cluster.local import running_cluster
 from tests.cluster.slot_moves import move as move_by_key
 from tests.cluster.slot_moves import until_over

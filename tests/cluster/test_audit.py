@@ -19,7 +19,7 @@ from client.topology import Address
 from deploy.local.access.tls_files import ca_file
 from deploy.operations import pattern_deletion
 from deploy.operations.pattern_deletion import PatternDeletion
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import PASSWORD, logged_in
 from tests.cluster.group import running_group
 from tests.cluster.local import LocalCluster, grapevine, process, running_cluster

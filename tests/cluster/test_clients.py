@@ -7,7 +7,7 @@ import pytest
 from redis.cluster import RedisCluster
 
 from client.topology import Address, parse_slots
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import cli_options
 from tests.cluster.local import LocalCluster
 

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from client.resp import ErrorReply
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster import shard_events
 from tests.cluster.line_client import Connection
 from tests.cluster.local import running_cluster

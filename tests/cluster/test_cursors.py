@@ -16,7 +16,7 @@ from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
 from client.ports import free_port
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.requests.reply import ROUTER_NAME
 from tests.cluster.access import PASSWORD, client_options
 from tests.cluster.group import running_group

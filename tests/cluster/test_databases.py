@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from client.ports import free_ports
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.commands.cluster_scan import tag_of
 from tests.cluster.access import PASSWORD
 from tests.cluster.asking import ask, last, until

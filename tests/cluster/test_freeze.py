@@ -6,7 +6,7 @@ import pytest
 
 from chaos.faults.processes import freeze, prove, thaw
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, raw
 from tests.support.waiting import wait_until

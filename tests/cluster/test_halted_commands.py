@@ -10,7 +10,7 @@ from threading import Event
 import pytest
 import redis
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster
 from tests.cluster.long_requests import encode

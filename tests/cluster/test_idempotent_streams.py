@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import redis
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.local import LocalCluster
 from tests.cluster.slot_moves import until_over
 from tests.support.waiting import wait_until

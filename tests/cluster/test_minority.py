@@ -6,7 +6,7 @@ import pytest
 
 from chaos.faults.processes import freeze, kill, prove, thaw
 from client.topology import Address, parse_fields
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, raw, running_cluster
 from tests.support.waiting import wait_until

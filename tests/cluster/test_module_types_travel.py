@@ -11,7 +11,7 @@ import trio
 
 from deploy.following.sample import choose, differences
 from deploy.following.side import Side, survey
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.local import LocalCluster
 from tests.cluster.slot_moves import until_over
 from tests.node.follow.clusters import start_ours

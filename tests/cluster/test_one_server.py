@@ -250,7 +250,7 @@ def test_it_answers_where_a_redis_with_that_bind_does(tmp_path, bind):
 
 def installed_in(copy):
     """Copies the program, and returns what runs a command. Only `up` uses the copy."""
-    for package in ("client", "console", "deploy", "gossip", "node", "router"):
+    for package in ("client", "console", "deploy", "foundation", "gossip", "node", "router"):
         shutil.copytree(ROOT / package, copy / package, ignore=shutil.ignore_patterns("*.c"))
     entry = shutil.copy(ROOT / "grapevine.py", copy)
 

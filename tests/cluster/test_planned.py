@@ -11,7 +11,7 @@ from chaos.scenarios.hurt_primary import Fault, Plan, run
 from chaos.workloads.writers import Load
 from client.connection import WriteOutcome
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import logged_in, open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 

@@ -16,7 +16,7 @@ import pytest
 
 from client.ports import free_port
 from client.resp import ReplyParser, encode_command
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.structures.whole_databases import home_of
 from tests.cluster.group import running_group
 from tests.cluster.local import running_cluster

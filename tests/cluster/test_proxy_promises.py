@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import PASSWORD, open_socket
 from tests.cluster.line_client import Connection
 from tests.cluster.local import grapevine

@@ -12,7 +12,7 @@ from itertools import count, takewhile
 
 import pytest
 
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.engine.requests.withheld_channels import PUBLISHES_NOTICE
 from tests.cluster.access import open_socket
 from tests.cluster.crowd_figures import replica_of

@@ -15,7 +15,7 @@ import redis
 from client.tls import trusting
 from client.user_figures import UserFigures
 from deploy.local.access.tls_files import ca_file
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import open_socket
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.waiting import wait_until

@@ -20,8 +20,8 @@ from deploy.backups.verify import verify
 from deploy.commands.recover import recover
 from deploy.commands.screen import Screen
 from deploy.commands.status import status
+from foundation.slots import slot_of
 from gossip.recovery_plan import RecoveryUnclear, plan_recovery
-from gossip.slots import slot_of
 from gossip.state import STATE_FILE, decode_state
 from gossip.votes import VoterSet
 from node.backups.manifest import parse_manifest

@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from client.ports import free_port
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.version import REDIS_VERSION
 from tests.cluster.local import LocalCluster, process, raw
 from tests.support.waiting import wait_until

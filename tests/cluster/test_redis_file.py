@@ -10,7 +10,7 @@ import trio
 from redis import Redis
 
 from client.errors import Failed
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.backups.redis_file import ShardReader, merge
 from tests.cluster.access import open_socket
 from tests.cluster.asking import ask, last

@@ -14,7 +14,7 @@ import redis
 from client.topology import NodeLine
 from deploy.local.record import read_record
 from deploy.processes import is_alive, send_signal
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import connect
 from tests.cluster.local import LocalCluster, grapevine, running_cluster, up
 from tests.support.power_switch import PowerSwitch

@@ -14,7 +14,7 @@ import redis
 
 from bench.harness.writer import Writer
 from deploy.processes import identify, is_alive, send_signal
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import open_socket
 from tests.cluster.local import LocalCluster, running_cluster
 from tests.support.waiting import wait_until

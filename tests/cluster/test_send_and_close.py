@@ -15,7 +15,7 @@ from client.ports import free_ports
 from client.tls import trusting
 from deploy.local.access.tls_files import ca_file
 from deploy.processes import identify, send_signal
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from router.time_limits import TUNNEL_S
 from router.tunnels import CHECK_S
 from tests.cluster import access, shard_events

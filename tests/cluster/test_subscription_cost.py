@@ -10,7 +10,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import open_socket
 from tests.cluster.line_client import Connection
 from tests.cluster.local import running_cluster

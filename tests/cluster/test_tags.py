@@ -13,7 +13,7 @@ from bench.harness.servers import grapevine_kind, running
 from bench.slot_migration import in_cluster
 from chaos.faults.processes import freeze, prove, thaw
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.local import LocalCluster
 from tests.support.waiting import wait_until
 

@@ -13,7 +13,7 @@ import redis
 from client.ports import free_ports
 from console.key_viewer import VIEWERS
 from console.text import CELL_BYTES_MAX, text_of
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.access import PASSWORD
 from tests.cluster.local import LocalCluster, grapevine, running_cluster
 from tests.console.visit import Page

@@ -9,7 +9,7 @@ from functools import partial
 
 from client.resp import ErrorReply
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from router.proxy.fan_out import SLOT_BITS
 from tests.support.in_process import HANG_UP, start_scripted
 

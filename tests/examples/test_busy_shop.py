@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.cluster.local import HERE, grapevine, running_cluster
 from tests.support.waiting import wait_until
 

@@ -6,7 +6,7 @@ import random
 import zlib
 from collections.abc import Sequence
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.command_table import command
 from node.engine.data.active_expiry import expire_keys
 from node.engine.data.audit import audit

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+import foundation
 import gossip
 
 ROOM = Path(gossip.__file__).parent
@@ -22,10 +23,11 @@ SHELLS = (
     "state_writer",
     "state",
     "log_names",
-    "alarm",
     "__init__",
 )
-CORES = sorted(path.stem for path in ROOM.glob("*.py") if path.stem not in SHELLS)
+FOUNDATION = Path(foundation.__file__).parent
+CORES = {path.stem: path for path in sorted(ROOM.glob("*.py")) if path.stem not in SHELLS}
+CORES |= {name: FOUNDATION / f"{name}.py" for name in ("slots", "timer_alignment")}  # the cores call these
 FORBIDDEN = (
     "trio",
     "socket",
@@ -53,13 +55,13 @@ def imported(path: Path) -> set[str]:
 
 @pytest.mark.parametrize("core", CORES)
 def test_cores_do_no_io(core: str) -> None:
-    assert not imported(ROOM / f"{core}.py").intersection(FORBIDDEN)
+    assert not imported(CORES[core]).intersection(FORBIDDEN)
 
 
 @pytest.mark.parametrize("core", CORES)
 def test_cores_roll_no_dice_of_their_own(core: str) -> None:
     """They may name the class random.Random, given to them; never the functions of the module."""
-    tree = ast.parse((ROOM / f"{core}.py").read_text())
+    tree = ast.parse(CORES[core].read_text())
     modules = {
         alias.asname or alias.name
         for node in ast.walk(tree)

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from deploy.local.record import ClusterRecord, write_record
+from foundation.durable_files import replace_file
 from gossip.state import (
     FORMAT_VERSION,
     STATE_FILE,
@@ -19,7 +20,6 @@ from gossip.state import (
     StateError,
     decode_state,
     encode_state,
-    replace_file,
 )
 
 STATE = {"member_id": "a" * 40, "incarnation": 7, "decided": {"slots": (3, ((0, 16383, "s"),))}, "none": None}

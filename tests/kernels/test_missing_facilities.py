@@ -13,7 +13,7 @@ from tests.kernels.facilities import EVERYWHERE, OPTIONAL, REQUIRED, as_forbidde
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not CAN_REFUSE, reason="no filter for this processor")]
 
-PRODUCT = ("node", "router", "gossip", "client", "deploy", "manage", "console")
+PRODUCT = ("node", "router", "gossip", "foundation", "client", "deploy", "manage", "console")
 CONSTANT = re.compile(r"(?<=[ (.])_?((?:SO|TCP|IP|IPV6|MADV|F_OFD|PR)_[A-Z_0-9]+)\b")
 CALL = re.compile(r"\b(?:SYS_|_libc\.)(\w+)")
 FILE = re.compile(r'"(/(?:proc|sys)/[^" ]+)"')

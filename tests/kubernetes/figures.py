@@ -15,7 +15,7 @@ from pathlib import Path
 import redis
 
 from client.ports import free_ports
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.kubernetes.disruptions import EVENTS, Release
 from tests.kubernetes.machines import machines_of
 from tests.kubernetes.namespace import Namespace, any_cluster

@@ -24,7 +24,7 @@ from chaos.workloads.history import History
 from chaos.workloads.writers import Load, SlotGroup, write_steadily
 from client.connection import WriteOutcome
 from client.topology import Address
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 
 TIMEOUT_MS = 250.0
 

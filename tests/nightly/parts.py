@@ -39,7 +39,7 @@ _IMAGE = ("deploy/Containerfile", "deploy/entrypoint.sh", "deploy/packaging/imag
 _PODS = ("deploy/kubernetes", "deploy/helm", "manage/kubernetes", *_IMAGE)
 _PACKAGE = ("deploy/packaging", "MANIFEST.in", "grapevine.py", "pytest_grapevine.py", "pyproject.toml")
 _BUILD = ("engine_build", "setup.py", "constraints.txt", "Makefile", "deploy/prepare.sh", *_PACKAGE)
-_CLUSTER = ("node", "router", "gossip", "client", "deploy/commands", *_OPERATING)
+_CLUSTER = ("node", "router", "gossip", "foundation", "client", "deploy/commands", *_OPERATING)
 
 # pytest finds these files only by their names.
 _API_SEQUENCES = "tests/manage/sequences/long_runs.py"
@@ -150,13 +150,13 @@ def _long_tests() -> list[Part]:
             15,
             room("node", ("node",), "tests/node", "tests/kernels"),
             room("router", _SERVING),
-            room("gossip", ("gossip",)),
+            room("gossip", ("gossip", "foundation"), "tests/gossip", "tests/foundation"),
         ),
         _part(
             "long-5",
             20,
             room("deploy", ("deploy", "client")),
-            room("chaos", ("chaos", "gossip")),
+            room("chaos", ("chaos", "gossip", "foundation")),
             room("manage", ("manage",)),
             room("rest", ("console", "examples", *_PODS, *_BUILD), *(f"tests/{each}" for each in rest)),
         ),

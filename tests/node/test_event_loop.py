@@ -109,7 +109,11 @@ def test_only_tasks_move_deadlines() -> None:
     assert list(moved_deadlines(ast.parse("def hurry():\n    scope.deadline = 0"))) == [2]
 
     root = Path(__file__).parents[2]
-    sources = [path for folder in ("gossip", "node", "router") for path in (root / folder).rglob("*.py")]
+    sources = [
+        path
+        for folder in ("foundation", "gossip", "node", "router")
+        for path in (root / folder).rglob("*.py")
+    ]
     found = [f"{path}:{line}" for path in sources for line in moved_deadlines(ast.parse(path.read_text()))]
     assert found == []
 

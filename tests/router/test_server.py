@@ -15,9 +15,9 @@ from client.connection import Connection, NotConnected
 from client.ports import free_port, free_ports
 from client.resp import ErrorReply, Reply
 from client.topology import Address
+from foundation.slots import slot_of
 from gossip.config import GossipConfig
 from gossip.service import SelfMeta, Service
-from gossip.slots import slot_of
 from gossip.topology import ShardView, shard_register
 from node.version import REDIS_VERSION
 from router.server import Router, build_parser, main, make_router

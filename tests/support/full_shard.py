@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import count, islice
 
 from client.ports import free_port
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from tests.support.collections_oracle import Chooser, Family, Pair, Script, Step
 from tests.support.held_clock import HeldClock
 from tests.support.newer_differences import SCRIPTS_STAY_IN_ONE_SLOT

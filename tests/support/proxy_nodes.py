@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.commands import all_commands
 from node.engine.compiled_commands import install_compiled
 from node.engine.proxy.backends import Backend, Pool

@@ -19,7 +19,7 @@ from client.resp import ErrorReply
 from client.settings import as_dict, values_at
 from client.tls import close_at_once, open_stream, present_tls
 from client.topology import Address
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.backups.kept import take_inventory
 
 FIRST_PORT: Final = 7000

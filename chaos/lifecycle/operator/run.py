@@ -43,7 +43,7 @@ from client.errors import Failed
 from client.login import PASSWORD_VARIABLE, log_in_as
 from client.resp import ErrorReply, encode_command
 from deploy.local.record import existing_record
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.backups.local_backup import make_kept
 
 STEPS: Final = 12

@@ -14,9 +14,9 @@ from chaos.sim.network import Network, Weather
 from chaos.sim.process import Process
 from chaos.sim.resharding import Resharding
 from client.resp import encode_command
+from foundation.slots import SLOT_COUNT
 from gossip.register import RegisterError
 from gossip.shape import SHAPE_REGISTER, Shape, sparing, wanting
-from gossip.slots import SLOT_COUNT
 from node.cluster import manual_failover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session

@@ -6,7 +6,7 @@ import pytest
 
 from chaos.sim.network import Uplink
 from client.resp import encode_command
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.requests.session import Session
 from tests.chaos.sim.scenes import BusyShard, process_of, role_of
 

@@ -26,7 +26,7 @@ import redis
 from chaos.launching import ServerProcess
 from client.ports import free_ports
 from deploy.spec.arguments import sharing_settings
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.requests.reply import POLL_NAME
 from node.engine.structures.whole_databases import home_of
 from tests.cluster.group import running_group

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.backups.manifest import Manifest, ShardFile
 from tests.deploy.backups.parts import HALVES, partial, snapshot
 

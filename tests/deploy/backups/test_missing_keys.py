@@ -15,7 +15,7 @@ from deploy.backups import key_client, missing_keys
 from deploy.backups.backup import save
 from deploy.backups.key_client import KeyClient
 from deploy.backups.missing_keys import restore_missing
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.backups.restore_order import INTO_EMPTY, RestoreOrder
 from node.engine.commands.dump import known_to_memcached
 from node.engine.data.digest import digest

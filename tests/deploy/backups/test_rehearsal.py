@@ -12,7 +12,7 @@ from client.topology import Address
 from deploy.backups import rehearsal
 from deploy.backups.backup_files import BackupSource, find_source
 from deploy.backups.rehearsal import loaded_bytes, rehearse
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.backups.primaries import Primary
 from node.backups.restore_order import RestoreOrder
 from node.databases import SNAPSHOT_FIELD

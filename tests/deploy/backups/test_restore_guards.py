@@ -21,7 +21,7 @@ from deploy.backups.backup_files import BackupSource, SnapshotFile, find_source
 from deploy.backups.log_source import PartlyRestored
 from deploy.backups.restore import RestoreWish, fill, replace_all, restore
 from deploy.backups.users_and_settings import missing_state
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.backups.cluster_state import ClusterState
 from node.backups.manifest import MANIFEST
 from node.backups.primaries import Primary

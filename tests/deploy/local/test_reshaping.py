@@ -19,8 +19,8 @@ from deploy.local.reshaping import (
     nodes_of,
     shortages,
 )
+from foundation.slots import SLOT_COUNT, slot_ranges
 from gossip.shape import Shape
-from gossip.slots import SLOT_COUNT, slot_ranges
 
 
 def places(ports: Iterable[int]) -> dict[int, Address]:

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from deploy.operations.roles import first_roles, next_trade
+from foundation.slots import SLOT_COUNT
 from gossip.shape import Shape
-from gossip.slots import SLOT_COUNT
 from node.slots.shape_planner import PlannedNode, next_step
 
 LAYOUTS = [(hosts, each, replicas) for hosts in (2, 3, 4, 5) for each in (1, 2, 3, 4) for replicas in (1, 2)

@@ -17,7 +17,7 @@ from deploy.spec.arguments import node_arguments
 from deploy.spec.listeners import PortTaken
 from deploy.spec.plan import ClusterPlan, PlanError
 from deploy.spec.settings import SharedSettings
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.config.config import Config
 
 HERE = Path("/somewhere")

@@ -9,7 +9,7 @@ from client.topology import Address
 from deploy.backups.backup import save
 from deploy.backups.backup_files import find_source
 from deploy.backups.restore import fill
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.backups.manifest import MANIFEST, ShardFile
 from node.backups.strays import judge_strays, stray_facts
 from tests.node.cluster.parts import members

@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from client.ports import free_port
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from tests.support.oracle import Ours, RedisServer, Wire, compare, fresh
 from tests.support.strategies import Command, key_commands, string_commands
 from tests.support.waiting import wait_until

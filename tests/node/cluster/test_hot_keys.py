@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.cluster.hot_keys import COLD_TICKS, KEYS_MAX, SAMPLED_KEYS_MAX, HotKeys
 from node.engine.requests.hot_keys import hot_word
 from tests.support.oracle import Ours

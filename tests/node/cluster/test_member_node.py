@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import trio
 
+from foundation.slots import slot_of
 from gossip.register import Change, ChangeRefused, NoMajority
-from gossip.slots import slot_of
 from gossip.state import decode_state
 from gossip.topology import SLOTS_REGISTER
 from node.engine.requests.reply import CommandError

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from foundation.slots import SLOT_COUNT
 from gossip.settings_register import NO_SETTINGS, Settings
-from gossip.slots import SLOT_COUNT
 from node.cluster.shard_numbers import ShardNumbers
 from tests.support.seeds import seeds
 

@@ -6,7 +6,7 @@ from hashlib import sha1
 import pytest
 import trio
 
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.cluster import messages
 from tests.node.cluster.parts import members
 from tests.node.replication.parts import clients

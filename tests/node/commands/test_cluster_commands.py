@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.network.background_jobs import JOBS_MAX
 from tests.node.cluster.parts import members
 from tests.support.in_process import call, code_of, pipeline, start_node

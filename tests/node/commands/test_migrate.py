@@ -11,7 +11,7 @@ import trio.testing
 from client.call import connect
 from client.resp import ReplyParser
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.requests.request_limits import ARGUMENTS_ALWAYS_ACCEPTED
 from node.network.background_jobs import BackgroundJobs, _SocketLine
 from tests.node.cluster.parts import members

@@ -6,8 +6,8 @@ import random
 import pytest
 
 from client.topology import Address
+from foundation.slots import slot_of
 from gossip.follow_setting import FollowSetting
-from gossip.slots import slot_of
 from gossip.topology import ShardView
 from node.commands import commands_by_name
 from node.engine.requests.followed_stream import CannotFollow

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from client.ports import free_port
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.memory.checkpoints import set_debug_halts
 from node.follow import staged_copy
 from tests.node.follow.clusters import LIBRARY, Peer, ask, run, start_ours, until_reply

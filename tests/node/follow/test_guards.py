@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from client.ports import free_port
+from foundation.slots import slot_of
 from gossip.follow_setting import FollowSetting
-from gossip.slots import slot_of
 from node.follow import control
 from node.follow.wipe_guard import Origin, guarded_slots, looks_emptied, origins_of, with_origin
 from tests.node.follow.clusters import Peer, ask, refusal, run, start_ours, until_reply

@@ -14,8 +14,9 @@ LOADED = """
 import sys, {server}, node.commands, node.engine.requests.listeners
 from node.lifecycle.preload import preload
 kept = preload()
+ours = ("node", "router", "gossip", "foundation", "client")
 for name, module in list(sys.modules.items()):
-    if name.partition(".")[0] in ("node", "router", "gossip", "client") and hasattr(module, "__path__"):
+    if name.partition(".")[0] in ours and hasattr(module, "__path__"):
         module.__path__ = []  # as if the files were gone
 for name in kept:
     __import__(name)

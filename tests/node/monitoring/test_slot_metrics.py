@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.engine.requests.steps import at_once
 from node.monitoring.prometheus_format import Exposition
 from node.monitoring.slot_metrics import TOGETHER, SlotMetrics

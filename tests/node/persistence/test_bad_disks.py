@@ -104,7 +104,7 @@ WRITE_SMALL_FILES = """
 import sys
 from pathlib import Path
 from deploy.local.access.password import write_process_config
-from gossip.state import replace_file
+from foundation.durable_files import replace_file
 directory, text = Path(sys.argv[1]), sys.argv[2]
 for write in (
     lambda: replace_file(directory / "state", text.encode() * 5000),

@@ -14,7 +14,7 @@ from client.resp import encode_command
 from client.topology import Address
 from deploy.backups.backup_files import files_with, find_source
 from deploy.backups.restore import fill
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.requests.followed_stream import applying_session
 from node.engine.requests.reply import CommandError
 from node.engine.structures.whole_databases import home_of

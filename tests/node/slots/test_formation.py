@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from foundation.slots import SLOT_COUNT
 from gossip.shape import Shape, ShapeError
-from gossip.slots import SLOT_COUNT
 from gossip.topology import MemberView, ShardView, Topology
 from gossip.votes import VoterSet
 from node.slots.first_role import part_of

@@ -2,7 +2,7 @@
 
 import random
 
-from gossip.slots import slot_ranges
+from foundation.slots import slot_ranges
 from node.slots.replicated_slots import ReplicatedSlots
 from node.slots.slot_export import slots_in
 

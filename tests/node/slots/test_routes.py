@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from gossip.topology import MemberView, Range, ShardView, Topology
 from gossip.votes import VoterSet
 from node.commands import strings

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import trio
 
+from foundation.slots import slot_of
 from gossip.register import Change
-from gossip.slots import slot_of
 from gossip.topology import SLOTS_REGISTER
 from tests.node.cluster.parts import Member, Members, members
 from tests.node.replication.parts import Client

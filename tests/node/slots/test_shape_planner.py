@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
+from foundation.slots import SLOT_COUNT
 from gossip.shape import Shape
-from gossip.slots import SLOT_COUNT
 from node.slots.shape_planner import PlannedNode, ShapeStep, next_step
 from tests.support.seeds import seeds
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.slots import SLOT_COUNT
+from foundation.slots import SLOT_COUNT
 from node.slots.slot_balance import Move, plan_moves
 
 

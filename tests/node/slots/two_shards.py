@@ -13,8 +13,8 @@ from unittest.mock import Mock
 import pytest
 import trio
 
+from foundation.slots import slot_of
 from gossip.register import NoMajority
-from gossip.slots import slot_of
 from gossip.topology import SLOTS_REGISTER, ShardView, ranges_from_data, shard_register
 from node.cluster.shard_role import ShardRole
 from node.network.background_jobs import BackgroundJobs

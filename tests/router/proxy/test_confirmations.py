@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.requests.basics import refusal_at_replica
 from tests.router.proxy.counting_shards import CLOSED, HANG_UP, HOLD, TIMEOUT_MS, Shards
 

@@ -8,7 +8,7 @@ import trio
 from bench.harness.samples import rows, sample
 from client.ports import free_port
 from client.topology import Address
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.pipeline import after_loss
 from node.engine.requests.pubsub import HANDOVER_NOTICE

@@ -9,7 +9,7 @@ from itertools import count, islice
 import pytest
 
 from bench.harness.traces import zipf_trace
-from gossip.slots import SLOT_COUNT, slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from node.engine.data.active_expiry import expire_keys
 from node.engine.data.audit import audit
 from node.engine.data.evictor import POLICIES, Evictor

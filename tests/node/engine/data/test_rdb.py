@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from client.ports import free_port
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.data.accounts import HeapAccounts
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest

@@ -8,7 +8,7 @@ from itertools import accumulate, pairwise
 import pytest
 
 from client.resp import encode_command
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.proxy.backends import UNSENT, Backend
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot

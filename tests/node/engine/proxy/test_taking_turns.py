@@ -3,7 +3,7 @@
 import pytest
 
 from client.resp import encode_command
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.proxy.backends import UNKNOWN, UNSENT
 from router.proxy.fan_out import total
 from tests.support.proxy_nodes import Nodes, keys_of_all

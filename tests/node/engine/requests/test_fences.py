@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.slots import slot_of
+from foundation.slots import slot_of
 from node.engine.requests.routers import resume
 from tests.support.engines import Clocked
 from tests.support.oracle import request

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.timer_alignment import next_beat_ms, on_beat
+from foundation.timer_alignment import next_beat_ms, on_beat
 
 
 @pytest.mark.parametrize(("now_ms", "beat_ms"), [(0, 400), (1, 400), (399, 400), (400, 800), (401, 800)])

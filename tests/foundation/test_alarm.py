@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from gossip.alarm import LATE_MS_MAX, REST_S, Alarm, alarm_clock
+from foundation.alarm import LATE_MS_MAX, REST_S, Alarm, alarm_clock
 
 
 async def ring_alarms(task_status: trio.TaskStatus[None]) -> None:
