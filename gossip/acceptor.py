@@ -70,7 +70,7 @@ def always(_register: str, _new: Plain) -> bool | str:
 
 
 def _is_one_user(register: str) -> bool:
-    """Clients choose these names, so they must not use up the room for shards. A list's name has a space."""
+    """Clients choose these names, so they must not use up the space for shards. A list's name has a space."""
     return register.startswith(USER_PREFIX) and " " not in register
 
 
@@ -102,11 +102,15 @@ class Acceptor:
         """Answers one request."""
         ours = self.voter_set
         theirs = request.voter_set
-        if theirs.version < ours.version or (theirs.version == ours.version and theirs != ours):
+        is_outdated = theirs.version < ours.version or (theirs.version == ours.version and theirs != ours)
+        if is_outdated:
             return Stale(request.register, request.ballot, ours), False
+
+        # A request carries only a decided voter set, so we may adopt it.
         changed = self.learn_voter_set(theirs)
         if isinstance(request, ListNames):
             return Names(request.register, request.ballot, tuple(sorted(self.ledgers))), changed
+
         ledger = self.ledgers.get(request.register)
         if ledger is None:
             if len(self.ledgers) >= NAMES_MAX:
@@ -116,27 +120,38 @@ class Acceptor:
                 reason = f"this voter already holds the registers of {USER_NAMES_MAX} users"
                 return Declined(request.register, request.ballot, reason), changed
             ledger = self.ledgers[request.register] = Ledger()
+
         if isinstance(request, Accept) and request.ballot == ledger.accepted_ballot:
             # A duplicate; newer promises do not matter.
             return Accepted(request.register, request.ballot), changed
+
+        # The rule that safety rests on: no support for a ballot below our promise.
         if request.ballot < ledger.promised:
             return Conflict(request.register, request.ballot, ledger.promised), changed
+
         if isinstance(request, Accept):
-            ledger.busy_until_ms = 0
+            ledger.busy_until_ms = 0  # the round has had its turn, whatever we answer
             return self._accept(request, ledger, changed)
-        if now_ms < ledger.busy_until_ms and request.ballot.member_id != ledger.promised.member_id:
+
+        # The reservation lets a round finish before a rival may outbid it. It only improves speed.
+        is_reserved = now_ms < ledger.busy_until_ms and request.ballot.member_id != ledger.promised.member_id
+        if is_reserved:
             return Conflict(request.register, request.ballot, ledger.promised), changed
+
+        # Repetitions extend the reservation only up to a limit, in case their sender cannot hear us.
         if isinstance(request, Prepare):
             if request.ballot > ledger.promised:
                 ledger.promised_ms = now_ms
             latest_ms = ledger.promised_ms + BUSY_TIMEOUTS_MAX * self._busy_timeout_ms
             ledger.busy_until_ms = min(now_ms + self._busy_timeout_ms, latest_ms)
+
         changed = changed or request.ballot > ledger.promised
         ledger.promised = request.ballot
         return Promise(request.register, request.ballot, ledger.accepted_ballot, ledger.accepted), changed
 
     def _accept(self, request: Accept, ledger: Ledger, changed: bool) -> tuple[Reply, bool]:
         if request.register == VOTERS:
+            # Version n+1 of the voter set is decided among the voters of version n (register.py).
             if request.value.version != request.voter_set.version + 1:
                 reason = f"voter set {request.value.version} does not follow {request.voter_set.version}"
                 return Declined(request.register, request.ballot, reason), changed
@@ -146,6 +161,7 @@ class Acceptor:
             if verdict is not True:
                 reason = verdict if isinstance(verdict, str) else "this voter may not change it now"
                 return Declined(request.register, request.ballot, reason[:REASON_CHARACTERS_MAX]), changed
+
         ledger.promised = request.ballot
         ledger.accepted_ballot = request.ballot
         ledger.accepted = request.value
@@ -185,6 +201,7 @@ class Acceptor:
         ledgers = state.get("ledgers")
         if not isinstance(ledgers, Mapping):
             raise MessageError("the voter's ledgers are missing")
+
         self.ledgers = {}
         for name, item in ledgers.items():
             if not isinstance(item, list | tuple) or len(item) != 3:

@@ -36,7 +36,8 @@ class Awareness:
     def false_alarm(self, now_ms: int, probe_interval_ms: int) -> None:
         """Another member has refuted an accusation."""
         each_ms = FALSE_ALARM_INTERVALS * probe_interval_ms
-        if self._calm_ms - now_ms > (FALSE_ALARMS_FREE - 1) * each_ms:
+        has_used_allowance = self._calm_ms - now_ms > (FALSE_ALARMS_FREE - 1) * each_ms
+        if has_used_allowance:
             self.worse(self.limit)
         else:
             self._calm_ms = max(self._calm_ms, now_ms) + each_ms

@@ -54,13 +54,17 @@ class Broadcast[Item]:
     def add(self, subject: Hashable, item: Item, size_bytes: int, *, routine: bool = False) -> None:
         """Queues `item`, replacing any older item about `subject`."""
         self._order += 1
+
+        # An update that replaces an accusation or a refutation must not be dropped in a flood either.
         routine = routine and (subject in self._routine or subject not in self._entries)
         self._remove(subject)
+
         if routine:
             if len(self._routine) >= ROUTINE_MAX:
                 self._remove(next(iter(self._routine)))
                 self.overflowed = True
             self._routine[subject] = None
+
         if len(self._entries) >= self._entries_max:
             self._remove(max(self._entries, key=self._staleness))
         self._entries[subject] = _Entry(item, size_bytes, 0, self._order)
@@ -78,17 +82,20 @@ class Broadcast[Item]:
         """
         if not self._entries:
             return []
+
         taken: list[Item] = []
         spent: list[Hashable] = []
         for subject in sorted(self._entries, key=self._staleness):
             entry = self._entries[subject]
             if entry.size_bytes > room_bytes:
                 continue
+
             room_bytes -= entry.size_bytes
             entry.sent += 1
             taken.append(entry.item)
             if entry.sent >= limit:
                 spent.append(subject)
+
         for subject in spent:
             self._remove(subject)
         return taken

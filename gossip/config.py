@@ -68,7 +68,7 @@ class GossipConfig:
         round_timeout_ms: the time scale of a register round, a few round trips. See `Timing` in proposal.py.
         propose_timeout_ms: the timeout of `propose`, over all its attempts.
         frame_timeout_ms: the timeout for one TCP frame, and for the next request on an idle connection.
-        datagram_bytes_max: the largest UDP payload. 1,400 fits into Ethernet with room for tunnels and
+        datagram_bytes_max: the largest UDP payload. 1,400 fits into Ethernet with headroom for tunnels and
             encryption.
         frame_bytes_max: the largest TCP frame.
         connections_max: the most incoming TCP connections at a time.
@@ -118,12 +118,10 @@ class GossipConfig:
             value = getattr(self, field.name)
             if not isinstance(value, (int, float)) or isinstance(value, bool) or value < 0:
                 raise GossipConfigError(f"{field.name} = {value!r}: must be a number of at least 0")
-            if value == 0 and field.name not in (
-                "indirect_probes",
-                "suspicion_confirmations",
-                "lease_margin_ms",
-            ):
+            may_be_zero = field.name in ("indirect_probes", "suspicion_confirmations", "lease_margin_ms")
+            if value == 0 and not may_be_zero:
                 raise GossipConfigError(f"{field.name} = 0: must be above 0")
+
         rules: tuple[tuple[bool, str], ...] = (
             (
                 2 * self.probe_timeout_ms <= self.probe_interval_ms,
@@ -169,6 +167,7 @@ class GossipConfig:
                 f"{self.propose_timeout_ms} must hold: a failover has to outwait a lease within one proposal",
             ),
         )
+
         for holds, text in rules:
             if not holds:
                 raise GossipConfigError(text)

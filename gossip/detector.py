@@ -1066,4 +1066,4 @@ class Detector:
 EXCHANGE_SCALE_MAX: Final = 40
 """The interval stops growing at 1,280 members. Outdated state should not last longer than 20 minutes."""
 ENCRYPTION_BYTES: Final = 48
-"""Room kept in each datagram for a nonce, a tag and a key id."""
+"""Space kept in each datagram for a nonce, a tag and a key id."""

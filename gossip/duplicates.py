@@ -63,8 +63,10 @@ class DuplicateWatch:
     def leap(self, claim: Alive, ours: Meta) -> int:
         """The incarnation above which we answer a foreign claim."""
         process = claim.meta.started_ms, claim.meta.bus_address
-        if process[0] == ours.started_ms or process[1] == ours.bus_address or process in self._leaps:
+        is_another_process = process[0] != ours.started_ms and process[1] != ours.bus_address
+        if not is_another_process or process in self._leaps:
             return claim.incarnation
+
         if len(self._leaps) >= PROCESSES_MAX:
             del self._leaps[next(iter(self._leaps))]
         self._leaps[process] = claim.incarnation + LEAP

@@ -24,6 +24,7 @@ def half(records: tuple[MemberRecord, ...], registers: tuple[RegisterNews, ...])
         Exchange(records[start : start + RECORDS_PER_CHUNK], (), False)
         for start in range(0, len(records), RECORDS_PER_CHUNK)
     ]
+
     batch: list[RegisterNews] = []
     room_bytes = REGISTER_BYTES_PER_CHUNK
     for news in registers:
@@ -33,6 +34,7 @@ def half(records: tuple[MemberRecord, ...], registers: tuple[RegisterNews, ...])
             batch, room_bytes = [], REGISTER_BYTES_PER_CHUNK
         batch.append(news)
         room_bytes -= size_bytes
+
     chunks.append(Exchange((), tuple(batch), True))
     return chunks
 

@@ -76,10 +76,12 @@ class Fallback:
 
     def __init__(self, probe_timeout_ms: int) -> None:
         self._overdue_ms = probe_timeout_ms // 2  # less than the wait before any repetition
-        self._asked_ms: dict[Address, int] = {}
-        self._blocked: dict[Address, int] = {}
+        self._asked_ms: dict[Address, int] = {}  # by address: since when we wait for an answer
+        self._blocked: dict[Address, int] = {}  # the addresses of `closed_idle`
+
         self._pause_ms = NEEDLESS_PAUSE_TIMEOUTS * probe_timeout_ms
         self._allowed_ms = -NEEDLESS_BURST * self._pause_ms  # the further in the past, the more credit
+
         self._memory_ms = SLOW_ANSWER_TIMEOUTS * probe_timeout_ms
         self._slowest_ms = 0  # of the answers by UDP, until `_slow_until_ms`
         self._slow_until_ms = 0
@@ -102,6 +104,7 @@ class Fallback:
         """Notes the delay of an answer that needed no tunnel. Later requests may take twice as long."""
         delay_ms = min(delay_ms, self._memory_ms)
         slowest_ms = self._slowest_lately_ms(now_ms)
+        # Any answer that is at least half as slow keeps the memory of the slowest alive.
         if 2 * delay_ms > max(self._overdue_ms, slowest_ms):
             self._slowest_ms = max(delay_ms, slowest_ms)
             self._slow_until_ms = now_ms + self._memory_ms

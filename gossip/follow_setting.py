@@ -32,7 +32,7 @@ class FollowSetting:
         skip_types: the data types whose keys are left behind.
         replaces: the operator allows the first copy of each slot to discard our keys.
         origins: where the last full sync of each slot came from (node/follow/wipe_guard.py).
-        tickets: the tickets of the latest switches, oldest first (node/follow/control.py).
+        tickets: the tickets of the latest cutovers, oldest first (node/follow/control.py).
     """
 
     mode: str = "none"
@@ -63,6 +63,7 @@ class FollowSetting:
             return NOT_FOLLOWING
         if not isinstance(data, Mapping):
             raise MessageError(f"register '{FOLLOW_REGISTER}' does not hold a map")
+
         values: dict[str, Any] = {}
         for each in fields(cls):
             value: object = data.get(each.name, each.default)

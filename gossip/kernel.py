@@ -55,6 +55,7 @@ def reserve(address: Address) -> socket.socket | None:
         held = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     except OSError:
         return None
+
     try:
         held.bind(_name(address))
     except OSError as error:
@@ -123,9 +124,12 @@ class Neighbours:
     def is_gone(self, address: Address) -> bool | None:
         """Whether the process that held this bus address has ended; None if that cannot be proven."""
         sight = self._met(address, now=True)
-        return sight.left_ms is not None or (False if sight.seen else None)
+        if sight.left_ms is not None:
+            return True
+        return False if sight.seen else None
 
     def _met(self, address: Address, *, now: bool = False) -> _Sight:
+        """Looks the address up, if that is due or `now` is set. Returns what we know of it."""
         now_ms = self._now_ms()
         sight = self._sights.get(address)
         if sight is None:
@@ -136,6 +140,7 @@ class Neighbours:
             return sight
         else:
             self._sights.move_to_end(address)
+
         sight.lookup_ms = now_ms
         held = self._lookup(address)
         if held:

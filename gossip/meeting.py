@@ -65,21 +65,25 @@ def judge_meeting(asker: MeetingSide, answerer: MeetingSide, *, automatic: bool 
     """
     if asker.cluster == answerer.cluster:
         return SAME, ""
+
     if answerer.replaced:  # not REFUSED: a joining member must try its other seeds
         return BUSY, f"that member {REPLACED}"
     if answerer.misplaced and asker.free:
         return BUSY, "that member has the directory of another cluster than its neighbours"
     if answerer.moving:
         return BUSY, ""
+
     may_found = asker.free and not (asker.has_several_seeds or answerer.has_several_seeds)
     if answerer.free and answerer.removed and automatic and not may_found:
         return BUSY, "that member was removed from its cluster: CLUSTER MEET adds it again"
+
     if asker.free and answerer.free:
         return (ADOPT_MINE if answerer.cluster < asker.cluster else ADOPTING_YOURS), ""
     if asker.free:
         return ADOPT_MINE, ""
     if answerer.free:
         return ADOPTING_YOURS, ""
+
     return REFUSED, (
         f"cluster {asker.cluster} {_describe(asker)} and cluster {answerer.cluster} {_describe(answerer)}: "
         "two clusters are never merged. Reset the members of one of them, then let them join one by one"
@@ -87,6 +91,6 @@ def judge_meeting(asker: MeetingSide, answerer: MeetingSide, *, automatic: bool 
 
 
 def _describe(side: MeetingSide) -> str:
-    return ("owns slots" if side.owns_slots else "owns no slots") + (
-        " and has one member" if side.alone else " and has other members"
-    )
+    slots = "owns slots" if side.owns_slots else "owns no slots"
+    members = "has one member" if side.alone else "has other members"
+    return f"{slots} and {members}"

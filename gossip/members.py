@@ -265,6 +265,7 @@ class Members:
         self._members_max = members_max
         self._tombstones_max = tombstones_max
         self._dead_keep_ms = dead_keep_ms
+
         self._listed: dict[str, Member] = {}
         self._suspects: dict[str, Suspicion] = {}
         self._tombstones: OrderedDict[str, Tombstone] = OrderedDict()
@@ -316,6 +317,7 @@ class Members:
         """Applies a claim from gossip. Returns None if there is nothing to spread or report."""
         event: MemberEvent
         if isinstance(claim, Alive):
+            # A refutation must exceed the known incarnation, while an accusation only has to reach it.
             if claim.incarnation <= self._incarnation_of(claim.member) and not self._completes(claim):
                 return None
             event = MemberEvent.ALIVE
@@ -327,18 +329,17 @@ class Members:
             event = MemberEvent.DECLARED_DEAD
         else:
             event = MemberEvent.DECLARED_LEFT
+
         return self._happen(claim.member, event, now_ms, claim)
 
     def _completes(self, claim: Alive) -> bool:
         """Whether the claim only adds newer fields, which an older member dropped when it forwarded it."""
         listed = self._listed.get(claim.member)
-        if (
-            listed is None
-            or listed.status is not MemberStatus.ALIVE
-            or claim.incarnation != listed.incarnation
-        ):
+        if listed is None or listed.status is not MemberStatus.ALIVE:
             return False
-        return claim.meta != listed.meta and claim.meta.extends(listed.meta)
+
+        is_current = claim.incarnation == listed.incarnation
+        return is_current and claim.meta != listed.meta and claim.meta.extends(listed.meta)
 
     def exchanged(
         self, status: str, claim: Alive, accuser: str, now_ms: int, dead_ms: int = 0
@@ -346,22 +347,29 @@ class Members:
         """Merges one member's record and status from a state exchange with `accuser`."""
         changes: list[Change | None] = []
         member, incarnation = claim.member, claim.incarnation
+
         if status == "dead":
-            if incarnation >= self._incarnation_of(member) and incarnation > self.former.removal_of(member):
-                claimed, is_new = Suspect(member, incarnation, accuser), member not in self._listed
+            # A removal stays final, even if the sender has missed it and lists the member as dead.
+            is_current = incarnation >= self._incarnation_of(member)
+            if is_current and incarnation > self.former.removal_of(member):
+                is_new = member not in self._listed
+                claimed = Suspect(member, incarnation, accuser)
                 changes.append(
                     self._happen(member, MemberEvent.EXCHANGED_DEAD, now_ms, claimed, meta=claim.meta)
                 )
                 if is_new and member in self._listed:
-                    self._listed[member].earlier_ms = dead_ms
+                    self._listed[member].earlier_ms = dead_ms  # or its time in the list would begin anew
         elif status == "left" and member not in self._listed:
+            # We do not list it, but must turn it away if it returns (former_members.py).
             self.former.add(MemberRecord(status, member, incarnation, claim.meta, -1, 0, dead_ms), now_ms)
         elif status == "left":
             changes.append(self.claim(Left(member, incarnation), now_ms))
         else:
+            # A suspect is listed first, because an accusation of an unknown member is ignored.
             changes.append(self.claim(claim, now_ms))
             if status == "suspect":
                 changes.append(self.claim(Suspect(member, incarnation, accuser), now_ms))
+
         return [change for change in changes if change is not None]
 
     def refused(self, member: str, incarnation: int, now_ms: int) -> Change | None:
@@ -383,21 +391,22 @@ class Members:
         changes: list[Change | None] = []
         for member, suspicion in list(self._suspects.items()):
             if suspicion.due_ms() <= now_ms:
-                incarnation = self._listed[member].incarnation
-                changes.append(
-                    self._happen(member, MemberEvent.TIMER, now_ms, Dead(member, incarnation, self.me))
-                )
+                verdict = Dead(member, self._listed[member].incarnation, self.me)
+                changes.append(self._happen(member, MemberEvent.TIMER, now_ms, verdict))
+
         if now_ms >= self._sweep_due_ms:
             self._sweep_due_ms = now_ms + SWEEP_INTERVAL_MS
+
             for member, tombstone in list(self._tombstones.items()):
                 if tombstone.until_ms <= now_ms:
                     self._happen(member, MemberEvent.EXPIRE, now_ms, Left(member, 0))
+
             for listed in self.all_gone():
-                gone = now_ms - listed.since_ms + listed.earlier_ms >= self._dead_keep_ms
-                if gone and not keep(listed.id):
-                    changes.append(
-                        self._happen(listed.id, MemberEvent.REAP, now_ms, Left(listed.id, listed.incarnation))
-                    )
+                is_long_gone = now_ms - listed.since_ms + listed.earlier_ms >= self._dead_keep_ms
+                if is_long_gone and not keep(listed.id):
+                    burial = Left(listed.id, listed.incarnation)
+                    changes.append(self._happen(listed.id, MemberEvent.REAP, now_ms, burial))
+
         return [change for change in changes if change is not None]
 
     def next_due_ms(self) -> int | None:
@@ -414,6 +423,7 @@ class Members:
     # -- carrying out -----------------------------------------------------------------------------------
 
     def _incarnation_of(self, member: str) -> int:
+        """The highest known incarnation, also of a buried or removed member; -1 for a stranger."""
         listed = self._listed.get(member)
         if listed is not None:
             return listed.incarnation
@@ -423,12 +433,14 @@ class Members:
     def _happen(
         self, member: str, event: MemberEvent, now_ms: int, claim: MemberClaim, *, meta: Meta | None = None
     ) -> Change | None:
+        """Applies the outcome that TABLE has for this event. Returns None if nobody needs to hear of it."""
         if member == self.me:
             raise LocalError(f"event {event.name} about ourselves ({member}) belongs to the detector")
+
         before = self.status_of(member)
         outcome = TABLE[before][event]
-        learns = Effect.LEARN in outcome.effects
-        if learns and before not in LISTED and len(self._listed) >= self._members_max:
+        adds_member = Effect.LEARN in outcome.effects and before not in LISTED
+        if adds_member and len(self._listed) >= self._members_max:
             return None
 
         claimed = claim.meta if isinstance(claim, Alive) else meta
@@ -461,6 +473,7 @@ class Members:
         member, meta = transition.member, transition.meta
         if meta is None:
             raise LocalError(f"the claim {transition.claim} needs a meta")
+
         incarnation = transition.claim.incarnation
         if member not in self._listed:
             self.former.discard(member)
@@ -499,6 +512,7 @@ class Members:
     def _bury(self, transition: _Transition) -> None:
         listed = self._listed.pop(transition.member)
         self.former.add(listed.record(transition.now_ms), transition.now_ms)
+
         self._tombstones.pop(transition.member, None)
         if len(self._tombstones) >= self._tombstones_max:
             self._tombstones.popitem(last=False)

@@ -295,11 +295,13 @@ class Membership(ABC):
             stored: the epoch and offset of data from our disk that no primary has confirmed; NOTHING_STORED
                 without any. It is sent like `offset`.
         """
+        # The detector sends that news at once, so its actions must be carried out below.
         has_gained_copy = offset is not None and self.core.detector.offset < 0 <= offset
         if stored is not None:
             self.core.update_stored(stored)
         if offset is not None:
             self.core.update_offset(offset)
+
         meta = self.core.meta
         if shard_id is not None:
             meta = replace(meta, shard_id=shard_id)
@@ -321,6 +323,7 @@ class Membership(ABC):
             meta = replace(meta, promotable=promotable)
         if last_choice is not None:
             meta = replace(meta, last_choice=last_choice)
+
         if meta != self.core.meta or has_gained_copy:
             self.core.update_meta(meta, self.now_ms())
             self.carry_out()

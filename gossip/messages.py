@@ -15,7 +15,7 @@ A message travels as a UDP datagram or as a TCP frame (four bytes of big-endian 
              [3, id, incarnation]                left
              [4, register, version, data | nil]  a decided value; nil if it is too big and must be fetched
      meta:   [host, port, bus port, kind, zone, shard id, started ms, software, hostname,
-              TLS port, promotable, last choice, machine] (the last five are optional)
+              TLS port, promotable, last choice, machine, pinned] (the last six are optional)
 
 These rules let versions mix: numbers are never reused, fields are only appended, a reader ignores unknown
 trailing fields, and every appended field has a default for older senders. VERSION changes only if these rules
@@ -481,6 +481,7 @@ def _array(value: Any, least: int) -> tuple[Any, ...]:
 
 @lru_cache(maxsize=4096)
 def _meta_to_wire(meta: Meta) -> tuple[Any, ...]:
+    """Encodes the fields up to the last one that differs from its default. The reader fills in the rest."""
     items = tuple(getattr(meta, field.name) for field in fields(meta))
     if meta.pinned:
         return items
@@ -488,7 +489,13 @@ def _meta_to_wire(meta: Meta) -> tuple[Any, ...]:
         return items[:13]
     if meta.last_choice:
         return items[:12]
-    return items[: 11 if not meta.promotable else 10 if meta.tls_port else 9 if meta.hostname else 8]
+    if not meta.promotable:
+        return items[:11]
+    if meta.tls_port:
+        return items[:10]
+    if meta.hostname:
+        return items[:9]
+    return items[:8]
 
 
 @lru_cache(maxsize=4096)
@@ -497,6 +504,7 @@ def _meta(value: Any) -> Meta:
     kind = _text(items[3])
     if kind not in ("node", "router"):
         raise PeerError("malformed", f"member kind {kind[:32]!r} is neither 'node' nor 'router'")
+
     return Meta(
         host=_text(items[0]),
         port=_port(items[1]),
@@ -538,6 +546,7 @@ def record_from_plain(value: Any) -> MemberRecord:
     number = _integer(items[0])
     if not 0 <= number < len(_STATUSES):
         raise PeerError("malformed", f"member status {number} is not known here")
+
     return MemberRecord(
         _STATUSES[number],
         _id(items[1]),
@@ -645,9 +654,11 @@ def _claim(value: Any) -> Claim:
     number = items[0]
     if number == 4:
         return _register_news(_array(value, 4))
+
     member, incarnation = _id(items[1]), _incarnation(items[2])
     if number == 3:
         return Left(member, incarnation)
+
     items = _array(value, 4)
     if number == 0:
         return Alive(member, incarnation, _hashable_meta(items[3]))
@@ -659,6 +670,7 @@ def _claim(value: Any) -> Claim:
 
 
 def _array_header(count: int) -> bytes:
+    """The bytes with which msgpack begins an array: a fixarray, or an array with a 16-bit length."""
     return bytes((0x90 | count,)) if count < 16 else b"\xdc" + count.to_bytes(2, "big")
 
 
@@ -686,6 +698,7 @@ class Codec:
         """
         message, vitals = envelope.message, envelope.vitals
         number, wire, names = _NUMBERS[type(message)]
+
         header: tuple[int | bytes, ...] = (
             VERSION,
             number,
@@ -701,13 +714,21 @@ class Codec:
         )
         if vitals.stored_offset >= 0:
             header = (*header, vitals.stored_epoch, vitals.stored_offset)
+
         body = tuple([field.to_wire(getattr(message, name)) for field, name in zip(wire, names, strict=True)])
         data = _pack((header, body, ()))
-        if envelope.news:  # in place of the empty array, which is the last byte
+
+        # Claims are encoded one by one, so that `encode_claim` can cache them. They take the place of the
+        # empty array, which is the last byte.
+        if envelope.news:
             data = b"".join((data[:-1], _array_header(len(envelope.news)), *map(encode_news, envelope.news)))
+
         if self._seal is None:
             return data
-        kind = MEETING if number in _ACCEPTED_ACROSS_CLUSTERS else FRAME if frame else DATAGRAM
+
+        # The two sides of a meeting have different cluster ids, so its encryption must not depend on one.
+        by_transport = FRAME if frame else DATAGRAM
+        kind = MEETING if number in _ACCEPTED_ACROSS_CLUSTERS else by_transport
         return self._seal.close(data, self.cluster, kind)
 
     def key_notice(self) -> bytes:
@@ -728,32 +749,40 @@ class Codec:
         """
         if len(data) > bytes_max:
             raise PeerError("size", f"{len(data)} bytes, at most {bytes_max} are read")
+
         kind = None
         if self._seal is not None:
             data, kind = self._seal.open(data, self.cluster, datagram=not frame)
+
         try:
             unpacked = msgpack.unpackb(data, raw=False, use_list=False, strict_map_key=True, max_ext_len=0)
         except (ValueError, RecursionError, msgpack.exceptions.UnpackException) as error:
             raise PeerError("malformed", f"not one msgpack value ({type(error).__name__})") from None
         if frame and unpacked == ():  # see `key_notice`
             raise PeerError("key", "the sender cannot read our messages")
+
         header, body, news = _array(unpacked, 3)[:3]
         if type(header) is not tuple or not header or type(header[0]) is not int:
             raise _malformed("a header", header)
         if header[0] != VERSION:
             raise PeerError("version", f"version {header[0]}, we speak {VERSION}")
+
         header = _array(header, 10)
         number = _integer(header[1])
         cluster = _id(header[2])
+
+        # Only a meeting may come from another cluster, or be encrypted without a cluster id.
         if kind == MEETING and number not in _ACCEPTED_ACROSS_CLUSTERS:
             raise PeerError("seal", f"message number {number} was sealed for any cluster")
         if cluster != self.cluster and number not in _ACCEPTED_ACROSS_CLUSTERS:
             raise PeerError("cluster", f"cluster {cluster}, ours is {self.cluster}")
+
         known = WIRE.get(number)
         if known is None:
             raise PeerError("type", f"message number {number} is not known here")
         message_type, wire = known
         items = _array(body, _LEAST[number])
+        # An older sender has fewer fields, and a newer one may have more, so the lengths need not match.
         message = message_type(*[field.from_wire(item) for field, item in zip(wire, items, strict=False)])
         return Envelope(
             sender=_id(header[3]),

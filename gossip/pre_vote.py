@@ -46,12 +46,15 @@ class PreVote:
     """
 
     def __init__(self, shard_id: str, epoch: int, primary: str, lease_ms: int, now_ms: int) -> None:
-        self.shard_id, self.epoch = shard_id, epoch
+        self.shard_id = shard_id
+        self.epoch = epoch
         self.verdict: Verdict = "open"
         self.due_ms = self._began_ms = now_ms
         self.proposal_id: int | None = None
         self.proposed_ms = 0
-        self._primary, self._lease_ms = primary, lease_ms
+
+        self._primary = primary
+        self._lease_ms = lease_ms
         self._pause_ms = FIRST_PAUSE_MS
         self._answers: dict[str, _Answer] = {}
 
@@ -73,16 +76,22 @@ class PreVote:
         urgent = self.verdict == "open" and now_ms - self._began_ms < 2 * self._lease_ms
         self.due_ms = now_ms + max(pause_ms_min, self._pause_ms if urgent else LONG_PAUSE_MS)
         self._pause_ms = min(PAUSE_MS, 2 * self._pause_ms)
+
         oldest_ms = now_ms - self._lease_ms
         self._answers = {voter: each for voter, each in self._answers.items() if each.received_ms > oldest_ms}
 
     def answered(self, voter: str, sent_ms: int, wait_ms: int, now_ms: int, leased_epoch: int = -1) -> None:
         """Records a reply to the request sent at `sent_ms`, unless a newer reply has arrived."""
         last = self._answers.get(voter)
-        if not (self._began_ms if last is None else last.sent_ms + 1) <= sent_ms <= now_ms:
+        oldest_ms = self._began_ms if last is None else last.sent_ms + 1
+        if not oldest_ms <= sent_ms <= now_ms:
             return
+
+        # The wait only falls while a lease runs out, so a rise shows that the primary has renewed it.
         renewed = last is not None and wait_ms > 0 and (last.renewed or wait_ms > last.wait_ms)
         self._answers[voter] = _Answer(sent_ms, now_ms, wait_ms, renewed, leased_epoch)
+
+        # We ask again at the moment when this voter's grant ends.
         if wait_ms > 0:
             self.due_ms = min(self.due_ms, now_ms + wait_ms)
 
@@ -96,6 +105,7 @@ class PreVote:
         sure = {voter for voter, answer in recent.items() if 0 <= answer.leased_epoch <= epoch}
         if voters.has_quorum(sure):
             return "yes"
+
         silent = set(voters.everyone()) - recent.keys() - {self._primary}
         return "open" if voters.has_quorum(sure | silent) else "no"
 

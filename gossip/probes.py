@@ -41,10 +41,10 @@ class _Probe:
     indirect_due_ms: int
     retry_due_ms: int
     due_ms: int
-    asked: int = 0
+    asked: int = 0  # how many helpers were asked first
     nacks: int = 0
-    indirect: bool = False
-    again: bool = False
+    indirect: bool = False  # the helpers have been asked
+    again: bool = False  # they have been asked a second time
 
     def next_due_ms(self) -> int:
         if not self.indirect:
@@ -80,14 +80,19 @@ class Probes:
         say: Say,
         is_spared: Callable[[Member], bool] = lambda _member: False,
     ) -> None:
-        self._is_spared = is_spared
-        self._members, self._awareness, self._config, self._rng = members, awareness, config, rng
+        self._members = members
+        self._awareness = awareness
+        self._config = config
+        self._rng = rng
         self._say = say
+        self._is_spared = is_spared
+
         self._sequence = rng.getrandbits(32)
         self._probes: dict[int, _Probe] = {}
         self._relays: dict[int, _Relay] = {}
         self._failed: deque[int] = deque(maxlen=FAILED_KEPT)  # the sequence numbers of our last failed probes
-        self._ring: list[str] = []
+
+        self._ring: list[str] = []  # the members of this round, shuffled
         self._ring_at = 0
 
     def __len__(self) -> int:
@@ -116,15 +121,18 @@ class Probes:
                 target = self._members.get(probe.target)
                 if target is not None and target.status in PRESENT:
                     # If helpers sent not even a nack, the fault is probably on our side.
-                    self._awareness.worse(max(0, probe.asked - probe.nacks) if probe.asked else 1)
+                    unanswered = max(0, probe.asked - probe.nacks) if probe.asked else 1
+                    self._awareness.worse(unanswered)
                     failed.append(target)
             elif probe.indirect and not probe.again and probe.retry_due_ms <= now_ms:
                 probe.again = True
                 self._ask_around(sequence, probe)
+
         for sequence, relay in list(self._relays.items()):
             if relay.due_ms <= now_ms:
                 del self._relays[sequence]
                 self._say(relay.origin, Nack(relay.sequence), None)
+
         return failed
 
     def on_pause(self, late_ms: int) -> None:
@@ -149,10 +157,12 @@ class Probes:
                 self._ring_at = 0
                 if not self._ring:
                     return
+
             member = self._members.get(self._ring[self._ring_at])
             self._ring_at += 1
             if member is None or member.status not in PRESENT:
                 continue
+
             silent = now_ms - member.answered_ms >= self._config.probe_interval_ms
             if silent or member.status is MemberStatus.SUSPECT:
                 self.start(member, now_ms)
@@ -163,19 +173,24 @@ class Probes:
         if self._is_spared(member):
             self._say(member.meta.bus_address, Ping(self._next_sequence(), member.id), member.id)
             return
+
         timeout_ms = self._awareness.stretch_ms(self._config.probe_timeout_ms)
         total_timeout_ms = self._awareness.stretch_ms(self._config.probe_total_timeout_ms)
         due_ms = now_ms + (timeout_ms * 3 // 2 if urgent else total_timeout_ms)
+
+        # A member has one probe at a time. A second call can only hurry it.
         for sequence, running in self._probes.items():
             if running.target == member.id:
                 running.due_ms = min(running.due_ms, due_ms)
                 if urgent and not running.indirect:
                     self._go_indirect(sequence, running, now_ms)
                 return
+
         sequence = self._next_sequence()
         retry_due_ms = now_ms + (timeout_ms * 3 // 4 if urgent else (timeout_ms + total_timeout_ms) // 2)
         probe = _Probe(member.id, now_ms + timeout_ms, retry_due_ms, due_ms)
         self._probes[sequence] = probe
+
         self._say(member.meta.bus_address, Ping(sequence, member.id), member.id)
         if urgent:
             self._go_indirect(sequence, probe, now_ms)
@@ -195,11 +210,13 @@ class Probes:
         target = self._members.get(probe.target)
         if target is None or target.status not in PRESENT:
             return 0
+
         helpers = [member for member in self._members.all_present() if member.id != probe.target]
         chosen = self._rng.sample(helpers, min(self._config.indirect_probes, len(helpers)))
         for helper in chosen:
             asked = ProbeFor(sequence, target.id, target.meta.host, target.meta.bus_port)
             self._say(helper.meta.bus_address, asked, helper.id)
+
         if direct:
             self._say(target.meta.bus_address, Ping(sequence, target.id), target.id)
         return len(chosen)
@@ -207,15 +224,15 @@ class Probes:
     # -- answers, and probes for others -----------------------------------------------------------------
 
     def acknowledged(self, sequence: int) -> str | None:
-        """Handles an ack. Returns the probed member if the probe was ours; forwards the ack of a relayed
-        probe.
-        """
+        """Returns the probed member if the probe was ours. The ack of a relayed probe is forwarded."""
         probe = self._probes.pop(sequence, None)
         if probe is not None:
             self._awareness.better()
+
         relay = self._relays.pop(sequence, None)
         if relay is not None:
             self._say(relay.origin, Ack(relay.sequence), None)
+
         return None if probe is None else probe.target
 
     def has_failed(self, sequence: int) -> bool:
@@ -232,6 +249,7 @@ class Probes:
         """Probes a member on behalf of another."""
         if len(self._relays) >= RELAYS_MAX:
             return
+
         sequence = self._next_sequence()
         self._relays[sequence] = _Relay(source, asked.sequence, now_ms + self._config.probe_timeout_ms)
         self._say((asked.host, asked.bus_port), Ping(sequence, asked.target), asked.target)

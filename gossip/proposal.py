@@ -71,12 +71,14 @@ class NoMajority(RegisterError):
         self.voter_set = voter_set
         self.problems = dict(problems)
         self.unknown = unknown
+
         silent = [
             member for member in voter_set.everyone() if member not in problems and member not in helped
         ]
         said = [f"{member[:8]}: {reason}" for member, reason in sorted(self.problems.items())]
         if silent:
             said.append("no answer in time from " + ", ".join(member[:8] for member in silent))
+
         outcome = "unknown whether applied" if unknown else "not applied"
         super().__init__(
             f"register '{register}': no majority of {len(voter_set.voters)} voters"
@@ -271,9 +273,7 @@ class Proposal:
     request: VoteRequest | None = None  # the current phase's request, kept for retransmission
     reasons: dict[str, str] = field(default_factory=dict)  # each voter's last objection, in any round
     value: Value | None = None
-    refusal: ChangeRefused | None = (
-        None  # the change refused; it is reported after the value that it found is decided
-    )
+    refusal: ChangeRefused | None = None  # reported once the value that the change has refused is decided
     adopted: bool = False  # `voters` only: we are first completing another member's change
     unknown: bool = False  # an accept was sent, so a failure can no longer report "not applied"
     is_outbid: bool = False  # a voter has promised a higher ballot than that of this round

@@ -99,6 +99,7 @@ class SurvivorReport:
             reaches_majority is True,
             None if copy is None else _copy(copy),
         )
+
         if VOTERS not in report.decided:
             raise MessageError("the report names no voters")
         return report
@@ -137,6 +138,7 @@ class RecoveryOrder:
         """The inverse of `encode`. Raises MessageError if `data` is not a valid order."""
         records, decided, begun = _unpack(data, 3)
         order = cls(_records(records), _registers(decided), begun is True)
+
         if not {VOTERS, RECOVERY_REGISTER} <= order.decided.keys():
             raise MessageError("the order lacks the voters or the recovery")
         if not order.voter_set.voters or not order.recovery.survivors:

@@ -121,23 +121,29 @@ class RecoveryPlan:
 
 def find_survivors(reports: Sequence[SurvivorReport]) -> Survivors:
     """Selects the members of the first report's cluster. Other clusters may have reused addresses."""
-    cluster_id, recovery, version = reports[0].cluster_id, None, 0
+    named = reports[0]
+
+    # An interrupted recovery may have moved some survivors into a new cluster already. The newest counts.
+    cluster_id, recovery, version = named.cluster_id, None, 0
     for report in reports:
         made = report.recovery
         if made is None or made.cluster_id != report.cluster_id:
             continue
-        related = reports[0].cluster_id == made.cluster_id or (
-            reports[0].cluster_id in made.predecessors and reports[0].id in made.survivors
-        )
-        if related and report.decided[RECOVERY_REGISTER].version > version:
+
+        has_entered = named.cluster_id == made.cluster_id
+        was_meant_to = named.cluster_id in made.predecessors and named.id in made.survivors
+        if (has_entered or was_meant_to) and report.decided[RECOVERY_REGISTER].version > version:
             cluster_id, recovery, version = made.cluster_id, made, report.decided[RECOVERY_REGISTER].version
+
     members = tuple(each for each in reports if each.cluster_id == cluster_id)
     pending = tuple(
         each
         for each in reports
         if recovery and each.cluster_id in recovery.predecessors and each.id in recovery.survivors
     )
+
     voters = max((each.decided[VOTERS] for each in members), key=lambda value: value.version)
+
     answered = {each.id for each in members + pending}
     listed = {record.member: record for each in members for record in each.records if record.status != "left"}
     lost = tuple(listed[member] for member in sorted(listed.keys() - answered))
@@ -160,6 +166,7 @@ def plan_recovery(
     """
     survivors = find_survivors(reports)
     _refuse_if_replaced(survivors, reports)
+
     if survivors.have_majority and survivors.pending:
         return _resumption(survivors)
     if survivors.have_majority:
@@ -167,13 +174,16 @@ def plan_recovery(
             f"{survivors.voters_answering} of {len(survivors.voter_set.everyone())} voters answer, which is a"
             " majority: the cluster needs no recovery. See grapevine status"
         )
+
     _refuse_if_unclear(survivors, refusals)
+
     shards = plan_shards(survivors)
     if not any(each.copies for each in shards):
         raise RecoveryRefused(
             "no node of any shard survives: start a node that still has its directory, or restore a backup"
             " into a new cluster"
         )
+
     return RecoveryPlan(survivors, _order(survivors, shards, cluster_id, unix_ms), survivors.reports, shards)
 
 
@@ -201,15 +211,18 @@ def _refuse_if_unclear(survivors: Survivors, refusals: Mapping[str, str]) -> Non
                     f"{address_of(report.record)} reaches a majority of the voters, although this command"
                     " does not: check the network and the credentials"
                 )
+
     heard = {member for report in survivors.members for member in report.heard}
     alive = {each.member for report in survivors.members for each in report.records if each.status == "alive"}
     for record in survivors.lost:
-        if record.member in heard or (record.member in refusals and record.member in alive):
+        has_refused = record.member in refusals and record.member in alive
+        if record.member in heard or has_refused:
             why = refusals.get(record.member, "it does not answer this command")
             raise RecoveryUnclear(
                 f"{address_of(record)} is running, but a recovery would leave it out ({why}). Make it answer,"
                 " or stop it"
             )
+
     for report in survivors.reports:
         if report.copy and report.copy.loading:
             raise RecoveryUnclear(f"{address_of(report.record)} is loading its data: try again afterwards")
@@ -264,13 +277,17 @@ def plan_shards(survivors: Survivors) -> tuple[ShardPlan, ...]:
     for first, last, shard_id in ranges_from_owners(_owners(registers)):
         ranges.setdefault(shard_id, []).append((first, last))
     shards = {each.id: each for each in _shards(registers) if each.primary or each.id in ranges}
+
+    # A node without a shard and without keys can stand in for a shard that has no copy left.
     nodes = [each for each in survivors.reports if each.copy]
     spares = [each for each in nodes if copy_of(each).shard_id not in shards and not copy_of(each).keys]
+
     plans = []
     for shard_id in dict.fromkeys([*ranges, *shards]):
         shard = shards.get(shard_id, ShardView(shard_id))
         copies = _ranked(shard, [each for each in nodes if copy_of(each).shard_id == shard_id])
         missing = _missing(shard, copies[0], survivors) if copies else "all its keys: no copy survives"
+
         if not copies and spares and shard_id in ranges:
             copies = [spares.pop(0)]
         plans.append(ShardPlan(shard, tuple(ranges.get(shard_id, ())), tuple(copies), missing))
@@ -295,7 +312,9 @@ def _has_all_acknowledged(shard: ShardView, report: SurvivorReport) -> bool:
 
 def _ranked(shard: ShardView, nodes: Iterable[SurvivorReport]) -> list[SurvivorReport]:
     def completeness(report: SurvivorReport) -> tuple[bool, int, int, bool, bool, int]:
-        copy, promised = copy_of(report), _has_all_acknowledged(shard, report)
+        """A guarantee counts most, then the position of the data. The rest breaks ties."""
+        copy = copy_of(report)
+        promised = _has_all_acknowledged(shard, report)
         return promised, copy.epoch, copy.offset, not copy.from_disk, report.id == shard.primary, copy.keys
 
     return sorted(nodes, key=completeness, reverse=True)
@@ -316,6 +335,8 @@ def _missing(shard: ShardView, leader: SurvivorReport, survivors: Survivors) -> 
         return "nothing known: this is the last known primary"
     if leader.id not in shard.in_sync:
         return "the writes since this replica fell out of sync"
+
+    # The primary's last gossiped offset is a lower limit of what it had written.
     records = (record for each in survivors.members for record in each.records)
     announced = max((record.offset for record in records if record.member == shard.primary), default=-1)
     if announced > copy.offset:
@@ -324,20 +345,30 @@ def _missing(shard: ShardView, leader: SurvivorReport, survivors: Survivors) -> 
 
 
 def _order(survivors: Survivors, plans: Sequence[ShardPlan], cluster_id: str, unix_ms: int) -> RecoveryOrder:
+    """The members and registers of the recovered cluster."""
     registers, reports = _registers(survivors), survivors.reports
+
+    # The old cluster may have advanced without the survivors, so all numbers begin in a new generation.
     epochs = [*(each.epoch for each in _shards(registers)), *(copy_of(each).epoch for each in reports)]
     version = next_generation(max([*epochs, *(value.version for value in registers.values())]))
+
+    # A shard keeps a primary only if it has a surviving copy.
     contents: dict[str, Plain] = {name: value.data for name, value in registers.items()}
     for shard in _shards(registers):
         contents[shard_register(shard.id)] = ShardView(shard.id, epoch=version).to_data()
+
     # Every shard gets its own epoch, because tools report equal epochs of two primaries as a conflict.
     for epoch, plan in enumerate((each for each in plans if each.copies), version + 1):
         contents[shard_register(plan.shard.id)] = _recovered(plan, epoch).to_data()
+
     if SLOTS_REGISTER in registers:
         contents[SLOTS_REGISTER] = ranges_from_owners(_reassigned(_owners(registers), plans))
+
     ids = tuple(each.id for each in reports)
-    contents[VOTERS] = VoterSet(version, first_voters(list(map(_view, reports)))).as_value().data
+    voters = first_voters(list(map(_view, reports)))
+    contents[VOTERS] = VoterSet(version, voters).as_value().data
     contents[RECOVERY_REGISTER] = Recovery(cluster_id, unix_ms, _predecessors(survivors, ids), ids).to_data()
+
     records = tuple(replace(each.record, offset=-1) for each in reports)
     return RecoveryOrder(records, {name: Value(version, data) for name, data in contents.items()})
 
@@ -356,6 +387,7 @@ def _reassigned(owners: list[str], plans: Sequence[ShardPlan]) -> list[str]:
     for plan in plans:
         if plan.copies or not plan.ranges:
             continue
+
         smallest = min((each.id for each in led), key=owners.count)
         givers = {slot: each.id for each in led for slot in each.given_slots()}
         for first, last in plan.ranges:

@@ -81,8 +81,7 @@ class Refusals:
         return 2 * sum(1 for voter in voters if voter in witnesses) > len(voters) > 0
 
     def due(self, now_ms: int, resend_ms: int) -> list[tuple[str, int]]:
-        """The cases with our own evidence that must be reported to the voters again: (member,
-        incarnation)."""
+        """The cases with our own evidence that are due for another report: (member, incarnation)."""
         return [
             (member, case.incarnation)
             for member, case in self._cases.items()

@@ -52,14 +52,17 @@ def dismissal(
         saved_incarnation: the last one of our previous run.
     """
     for each in claims:
-        if not isinstance(each, (Left, MemberRecord)) or (
-            isinstance(each, MemberRecord) and each.status != "left"
-        ):
+        if not isinstance(each, (Left, MemberRecord)):
             continue
+        if isinstance(each, MemberRecord) and each.status != "left":
+            continue
+
+        # Half a leap tells a removal from our own farewell, even if the remover knew an older incarnation.
         if each.member == me and each.incarnation > incarnation + LEAP // 2:
             known = each.incarnation - LEAP
-            was_dead = known > incarnation + LEAP // 2
-            return Removed(each.incarnation, was_absent=was_dead or known <= saved_incarnation)
+            was_dead = known > incarnation + LEAP // 2  # it took a second leap
+            is_about_earlier_run = known <= saved_incarnation
+            return Removed(each.incarnation, was_absent=was_dead or is_about_earlier_run)
     return None
 
 
@@ -106,6 +109,7 @@ def voters_without(member_id: str, topology: Topology) -> tuple[str, ...] | None
         return None
     if current.joining:  # finish the change in progress; proposing another would keep blocking it
         return current.joining
+
     kept = [voter for voter in current.voters if voter != member_id]
     members = topology.members
     if len(kept) % 2 == 0:  # an even set survives no more failures than the smaller odd one
@@ -114,11 +118,14 @@ def voters_without(member_id: str, topology: Topology) -> tuple[str, ...] | None
             for member in members.values()
             if member.status == "alive" and member.id not in kept and member.id != member_id
         ]
+
         able = [member for member in others if member.may_vote]
+        # A member that may not vote is taken only if the set would be empty otherwise.
         if able or (others and not kept):
             kept.append(min(able or others, key=_rank).id)
         elif kept:
             kept.remove(max(kept, key=lambda voter: _rank_of(members.get(voter))))
+
     return tuple(sorted(kept))
 
 

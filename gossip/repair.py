@@ -110,10 +110,13 @@ class Repair:
         """The registers to read now. Each is due again later, unless its doubts are settled."""
         found: list[str] = []
         for register, doubt in self._doubts.items():
+            # While our own disk is slow, a decision may simply not have finished yet.
             if doubt.due_ms <= now_ms < self._slow_until_ms:
                 self._postpone(doubt, self._slow_until_ms + self._rng.randrange(self._delay_ms))
+
             if doubt.due_ms <= now_ms:
                 found.append(register)
+
                 span_ms = self._delay_ms << min(doubt.attempts, DOUBLINGS_MAX)
                 doubt.attempts += 1
                 doubt.postponed_ms = 0

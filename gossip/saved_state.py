@@ -68,10 +68,14 @@ class SavedState:
         Raises:
             MessageError: the state is invalid. The text gives the reason.
         """
-        member_id, cluster_id = state.get("member_id"), state.get("cluster_id")
-        incarnation, members = state.get("incarnation"), state.get("members", ())
-        registers, shard_id = state.get("registers"), state.get("shard_id", "")
+        member_id = state.get("member_id")
+        cluster_id = state.get("cluster_id")
+        incarnation = state.get("incarnation")
+        members = state.get("members", ())
+        registers = state.get("registers")
+        shard_id = state.get("shard_id", "")
         lease_ms = state.get("lease_ms", 0)
+
         if not isinstance(member_id, str) or not isinstance(cluster_id, str):
             raise MessageError("it names no member or no cluster")
         if not isinstance(incarnation, int) or not isinstance(members, tuple):
@@ -80,6 +84,7 @@ class SavedState:
             raise MessageError("it has no registers or no shard")
         if not isinstance(lease_ms, int):
             raise MessageError("it does not say how long our leases were")
+
         match state.get("address"):
             case None:
                 address = None
@@ -87,6 +92,7 @@ class SavedState:
                 address = host, port
             case _:
                 raise MessageError("its address is no host and port")
+
         records, former = _records(members), _records(state.get("former", ()))
         return cls(
             False, member_id, cluster_id, incarnation, records, registers, shard_id, lease_ms, address, former

@@ -99,6 +99,7 @@ class Keyring:
                     raise KeyringError(
                         f"line {number} is no key: write 32, 48 or 64 hexadecimal digits, or none"
                     ) from None
+
         if not keys:
             raise KeyringError(
                 "there is no key in it: write 32, 48 or 64 hexadecimal digits on a line, or none"
@@ -134,14 +135,19 @@ class _ReplayWindow:
     seen: int = 0
 
     def first_time(self, counter: int) -> bool:
+        """Records the counter. False if it was seen before, or is too old to tell."""
+        # Bit n of `seen` stands for the counter `highest` - n.
         ahead = counter - self.highest
         if ahead > 0:
             self.seen = ((self.seen << ahead) | 1) & ((1 << WINDOW) - 1) if ahead < WINDOW else 1
             self.highest = counter
             return True
-        if -ahead >= WINDOW or self.seen >> -ahead & 1:
+
+        behind = -ahead
+        if behind >= WINDOW or self.seen >> behind & 1:
             return False
-        self.seen |= 1 << -ahead
+
+        self.seen |= 1 << behind
         return True
 
 
@@ -173,6 +179,7 @@ class Seal:
 
             self._forged = InvalidTag
             ciphers = {key_id(key): aead.AESGCM(key) for key in keyring.keys if key is not None}
+
         self._opening = ciphers
         self._plain_opens = None in keyring.keys
         first = keyring.keys[0]
@@ -192,11 +199,15 @@ class Seal:
         """Encrypts `data` for sending, or returns it unchanged if the keyring's first entry is `none`."""
         if self._closing is None:
             return data
-        name, cipher = self._closing
-        if self._counter >> (8 * COUNTER_BYTES) or not self._life:
+
+        # No nonce may be used twice, so a counter that has run out needs a new prefix.
+        has_run_out = self._counter >> (8 * COUNTER_BYTES)
+        if has_run_out or not self._life:
             self._life, self._counter = self.draw(LIFE_BYTES), 0
         nonce = self._life + self._counter.to_bytes(COUNTER_BYTES, "big")
         self._counter += 1
+
+        name, cipher = self._closing
         header = bytes((SEALED, kind)) + name
         return header + nonce + cipher.encrypt(nonce, data, _associated(header, cluster))
 
@@ -211,26 +222,34 @@ class Seal:
             if not self._plain_opens:
                 raise PeerError("plain", "it is not sealed, and gossip has a key here")
             return data, None
+
         if len(data) < OVERHEAD_BYTES:
             raise PeerError("seal", f"{len(data)} bytes are no sealed message")
+
         kind, name = data[1], data[2:HEADER_BYTES]
         cipher = self._opening.get(name)
         if cipher is None:
             held = "we have others" if self._opening else "we have none"
             raise PeerError("key", f"sealed with gossip key {name.hex()}, {held}")
+
+        # Only datagrams are checked for replay, so a frame must not be accepted as one.
         if datagram != (kind == DATAGRAM):
             raise PeerError("seal", f"a message of kind {kind} came the wrong way")
+
         nonce = data[HEADER_BYTES : HEADER_BYTES + NONCE_BYTES]
         associated = _associated(data[:HEADER_BYTES], cluster)
         try:
             opened: bytes = cipher.decrypt(nonce, data[HEADER_BYTES + NONCE_BYTES :], associated)
         except self._forged:
             raise PeerError("seal", "it was altered, or sealed for another cluster") from None
+
+        # Only an authentic message may move a replay window.
         if kind == DATAGRAM:
             self._note(nonce)
         return opened, kind
 
     def _note(self, nonce: bytes) -> None:
+        """Raises PeerError if this nonce is a replay."""
         life, counter = nonce[:LIFE_BYTES], int.from_bytes(nonce[LIFE_BYTES:], "big")
         window = self._replay_windows.get(life)
         if window is None:
@@ -239,6 +258,7 @@ class Seal:
             window = self._replay_windows[life] = _ReplayWindow()
         else:
             self._replay_windows.move_to_end(life)
+
         if not window.first_time(counter):
             raise PeerError("replay", "it is a replay")
 

@@ -54,9 +54,11 @@ class SeedSearch:
         service, members = self._service, self._core.detector.members
         # Members that we know will answer first. That spares the seed an exchange with all that start.
         await trio.sleep(START_PAUSES * pause_ms(len(members)) / 1000)
+
         while service.seeds:
             if self._core.company:
                 service.join_error = None
+
             if self._is_joining():
                 await self._meet_all()
                 await self._pause(self._pause_ms)
@@ -93,6 +95,8 @@ class SeedSearch:
                     self._report(seed, error)
                 except (OSError, trio.TooSlowError, PeerError) as error:
                     self._report(seed, error)
+
+        # A refusal is final only if no other seed has led us to a cluster.
         if refusal is not None and not self._core.company and not self._service.forming():
             seed, self._service.join_error = refusal
             _log.error("cannot join through %s, bus port %d: %s", *seed, self._service.join_error)
@@ -110,13 +114,17 @@ class SeedSearch:
         except OSError as error:
             self._report(seed, error)
             return []
+
         self._service.seed_hosts[name] = list(hosts)
-        if len(hosts) > len(set(map(family_of, hosts))):
+        is_several_machines = len(hosts) > len(set(map(family_of, hosts)))  # one has an address per family
+        if is_several_machines:
             self._service.has_several_seeds = True
+
         known = {self._core.meta.bus_address}
         if self._core.company:  # until then, only our state file says who runs
             members = self._core.detector.members
             known.update(each.meta.bus_address for each in members if each.status is MemberStatus.ALIVE)
+
         if all((host, bus_port) in known for host in hosts if family_of(host) is family_of(hosts[0])):
             return []  # the other family leads to the same machines
         return [(host, bus_port) for host in hosts if (host, bus_port) not in known]

@@ -257,7 +257,7 @@ class Service(Membership):
 
     @staticmethod
     def now_ms() -> int:
-        """The clock of every `_ms` figure here: CLOCK_BOOTTIME."""
+        """The clock of every `_ms` value here: CLOCK_BOOTTIME."""
         return boottime_ms()
 
     @property

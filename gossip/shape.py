@@ -1,4 +1,4 @@
-"""The desired number of shards and replicas. Voters decide it, and members converge on it.
+"""A cluster's shape: its desired topology, in shards and replicas. Voters decide it, and members reach it.
 
 The shape is stored in a register. Older members refuse unknown register names, and refuse to join a cluster
 that has one. But they store and spread a shard without a primary or slots, whatever other fields it has. So
@@ -44,9 +44,9 @@ class Shape:
         shards = f"{self.shards} shard{'s' * (self.shards > 1)}"
         if not self.replicas:
             return f"{shards} without replicas"
-        return (
-            f"{shards} with {self.replicas} replica{'s' * (self.replicas > 1)}{' each' * (self.shards > 1)}"
-        )
+
+        replicas = f"{self.replicas} replica{'s' * (self.replicas > 1)}"
+        return f"{shards} with {replicas}{' each' * (self.shards > 1)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,12 +86,14 @@ class Wish:
             return None
         if not isinstance(data, Mapping):
             raise MessageError(f"register '{SHAPE_REGISTER}' does not hold a map")
+
         shards, replicas = data.get("shards", 0), data.get("replicas", 0)
         spare, asked = data.get("spare", ()), data.get("asked")
         if shards == 0:
             return None
         if not isinstance(spare, tuple | list) or len(spare) > SPARE_MAX:
             raise MessageError(f"register '{SHAPE_REGISTER}' holds no list of spare nodes")
+
         return cls(
             _shape(shards, replicas),
             data.get("settled") is True,
@@ -146,8 +148,7 @@ def wanting_without(shape: Shape, spare: Iterable[str]) -> Callable[[Plain], Pla
 
 
 def settling(shape: Shape, settled: bool) -> Callable[[Plain], Plain]:
-    """A change that marks this shape as reached or not; it does nothing if another shape is wanted by
-    then."""
+    """A change that marks this shape as reached or not. It does nothing if another is wanted by then."""
 
     def change(data: Plain) -> Plain:
         wish = Wish.from_data(data)
@@ -159,8 +160,7 @@ def settling(shape: Shape, settled: bool) -> Callable[[Plain], Plain]:
 
 
 def configured(asked: Shape, shards: int) -> Callable[[Plain], Plain]:
-    """A change that adopts the shape in the pods' configuration, if that differs from the last one
-    configured.
+    """A change that adopts the shape in the pods' configuration, if that configuration has changed.
 
     Args:
         shards: the current number of shards. If it differs from `asked` and no shape was ever wanted, the
@@ -172,11 +172,15 @@ def configured(asked: Shape, shards: int) -> Callable[[Plain], Plain]:
         if wish is None:
             fits = data is None and asked.shards == shards
             return Wish(asked, settled=True, asked=asked).to_data() if fits else data
+
         if wish.asked == asked:
             return data
+        # Without an earlier configuration to compare with, we cannot tell that it has changed.
         if wish.asked is None:
             return replace(wish, asked=asked).to_data()
-        return replace(wish, shape=asked, settled=wish.settled and wish.shape == asked, asked=asked).to_data()
+
+        is_reached = wish.settled and wish.shape == asked
+        return replace(wish, shape=asked, settled=is_reached, asked=asked).to_data()
 
     return change
 
@@ -188,6 +192,7 @@ def filling(nodes: int) -> Callable[[Plain], Plain]:
         wish = Wish.from_data(data)
         if wish is None:
             return data
+
         shards = max(1, min(nodes // (1 + wish.shape.replicas), SHARDS_MAX))
         if shards == wish.shape.shards:
             return data
@@ -208,6 +213,7 @@ def sparing(member_id: str, present: Iterable[str], *, spare: bool = True) -> Ca
         wish = Wish.from_data(data)
         if wish is None:
             return data
+
         others = tuple(each for each in wish.spare if each != member_id and each in known)
         changed = replace(wish, spare=(*others, member_id) if spare else others)
         if frozenset(changed.spare) == frozenset(wish.spare):

@@ -71,6 +71,7 @@ class StartChecks:
             for record in self._listings:
                 if record.member != self._core.id and are_too_far_apart(ours, record.meta.software):
                     nursery.start_soon(ask, record.meta.bus_address)
+
         return min(conflicts, default="")
 
     async def find_duplicate(self, address: Address, saved_address: Address | None) -> Address | None:
@@ -84,17 +85,24 @@ class StartChecks:
         helper = self._helper
         ours = [record for record in self._listings if record.member == me]
         alive_at = {record.meta.bus_address for record in ours if record.status == "alive"}
+
         for other in addresses_to_ask(me, address, saved_address, ours):
             records = await self._fetch(other, self._config.connect_timeout_ms)
+
+            # Our kernel says that a process holds the address, so it gets longer to answer.
             if not records and other != address and kernel.is_held(other):
                 records = await self._fetch(other, self._config.frame_timeout_ms)
                 if records is None:  # frozen, and it may wake up
                     return other
+
+            # If it is silent but listed as alive, we alone may be unable to reach it. So the helper probes.
+            is_listed_alive = other != address and other in alive_at
             if records:
                 if records[0].member == me:
                     return other
-            elif helper and other != address and other in alive_at and await self._probe(other, helper):
+            elif helper and is_listed_alive and await self._probe(other, helper):
                 return other
+
         return None
 
     async def ask_members(self, seeds: Sequence[Address]) -> None:
@@ -124,11 +132,13 @@ class StartChecks:
                 nursery.start_soon(ask_each_address, *address)
 
     async def _fetch(self, address: Address, timeout_ms: int) -> tuple[MemberRecord, ...] | None:
-        """The member list of the process at `address`, itself first. Empty if no member of our cluster is
-        there; None if the address is silent.
+        """The member list of the process at `address`, itself first.
+
+        It is empty if no member of our cluster is there, and None if the address is silent.
         """
         request = self._codec.encode(self._core.detector.envelope(Fetch(())), frame=True)
         frame_bytes_max = self._config.frame_bytes_max
+
         try:
             with trio.move_on_after(timeout_ms / 1000):
                 async with await connect(address) as stream:
@@ -147,6 +157,7 @@ class StartChecks:
         # Use a random sender id, or the helper would take this as a sign of life of the other process.
         request = self._codec.encode(replace(envelope, sender=secrets.token_hex(ID_BYTES)))
         size_max = self._config.datagram_bytes_max
+
         try:
             with trio.socket.socket(family_of(helper[0]), trio.socket.SOCK_DGRAM) as datagrams:
                 await datagrams.connect(helper)

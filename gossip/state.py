@@ -87,6 +87,7 @@ class StateDirectory:
         self.directory = directory
         self.path = directory / STATE_FILE
         self._encryption = encryption
+
         try:
             directory.mkdir(parents=True, exist_ok=True)
             self._lock_fd = os.open(directory / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
@@ -95,6 +96,7 @@ class StateDirectory:
                 f"cannot use the directory {directory}: {error.strerror}."
                 " Choose another with --dir, or make it writable"
             ) from error
+
         try:
             fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
@@ -106,6 +108,7 @@ class StateDirectory:
                 f"a node is already running in {directory} (process {holder})."
                 " Stop it, or choose another directory"
             ) from error
+
         with contextlib.suppress(OSError):  # on a full disk the lock still holds, only without our pid
             # Truncating first would free the block.
             length = os.pwrite(self._lock_fd, b"%d\n" % os.getpid(), 0)
@@ -123,6 +126,7 @@ class StateDirectory:
             return None
         except OSError as error:
             raise StateError(f"cannot read the state file {self.path}: {error.strerror}") from error
+
         if self._encryption is not None:
             try:
                 content = self._encryption.open(content)
@@ -179,6 +183,7 @@ def decode_state(content: bytes, path: str) -> dict[str, Plain]:
     start = _HEADER.size + _CHECKSUM.size
     if len(content) < start:
         raise _damaged(path, f"{len(content)} bytes are too few")
+
     magic, version, body_bytes = _HEADER.unpack_from(content)
     if magic != MAGIC:
         raise StateError(
@@ -190,12 +195,14 @@ def decode_state(content: bytes, path: str) -> dict[str, Plain]:
             f"the state file {path} has format {version}, this program reads {FORMAT_VERSION}."
             " Run the version that wrote it"
         )
+
     if body_bytes != len(content) - start:
         raise _damaged(path, f"{len(content) - start} bytes where {body_bytes} were written")
     (checksum,) = _CHECKSUM.unpack_from(content, _HEADER.size)
     body = content[start:]
     if checksum != xxhash.xxh64_intdigest(content[: _HEADER.size] + body):
         raise _damaged(path, "its checksum does not match")
+
     try:
         state = msgpack.unpackb(body, raw=False, use_list=False, strict_map_key=True)
     except (ValueError, msgpack.UnpackException) as error:

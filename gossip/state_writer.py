@@ -49,6 +49,7 @@ class StateWriter:
         self.is_new = state is None
         if state is None:
             return SavedState(True, secrets.token_hex(ID_BYTES), secrets.token_hex(ID_BYTES))
+
         try:
             return SavedState.from_plain(state)
         except MessageError as error:

@@ -35,8 +35,10 @@ def remaining_ms(confirmed: int, wanted: int, elapsed_ms: int, floor_ms: int, ce
             f"suspicion out of range: confirmed {confirmed}, wanted {wanted}, elapsed {elapsed_ms} ms, "
             f"floor {floor_ms} ms, ceiling {ceiling_ms} ms"
         )
+
     if wanted == 0 or confirmed >= wanted:
         return floor_ms - elapsed_ms
+
     share = log(confirmed + 1) / log(wanted + 1)
     return int(ceiling_ms - (ceiling_ms - floor_ms) * share) - elapsed_ms
 

@@ -162,14 +162,14 @@ class TcpExchanges:
         """Calls `on_result` with whether the process at that bus address has ended, if our kernel knows."""
         gone = kernel.NEIGHBOURS.is_gone(address)
         if gone is not None:
-            self._nursery.start_soon(
-                self._notify, gone, on_result
-            )  # deferred: the caller is still carrying out the core's actions
+            # The result is deferred, because the caller is still carrying out the core's actions.
+            self._nursery.start_soon(self._notify, gone, on_result)
 
     async def job(self, do: Job, address: Address) -> None:
         """Runs one job, unless too many wait. A failure is only counted or logged; gossip retries later."""
         if self._exchanges.statistics().tasks_waiting >= JOBS_WAITING_MAX:
             return
+
         async with self._exchanges:
             try:
                 with trio.fail_after(self._config.frame_timeout_ms / 1000):
@@ -219,6 +219,7 @@ class TcpExchanges:
                     await trio.sleep(MEETING_PAUSE_MS / 1000 * self._rng.random())
 
     def _meeting_side(self) -> meeting.MeetingSide:
+        """Our side of a meeting, with the effects of the other meetings that are in progress."""
         meeting_side = self._host.meeting_side()
         return replace(
             meeting_side,
@@ -227,6 +228,7 @@ class TcpExchanges:
         )
 
     async def _meet_somehow(self, address: Address, automatic: bool) -> str:
+        """Tries each way to encrypt the meeting, until the other side can read one."""
         *others, last = self._approaches(automatic)
         for approach in others:
             try:
@@ -251,6 +253,7 @@ class TcpExchanges:
         # Anybody can pose as an open cluster, and would then be sent the members' login.
         if not is_free or (handover.has_own_login and not automatic):
             return [by_password, by_key]
+
         without_password = _Approach(replace(handover, password=b"").codec(YIELDING_ID))
         without_key = _Approach(codec_with(PLAIN, YIELDING_ID), expected=PLAIN)
         return [by_password, by_key, without_password, without_key]
@@ -275,11 +278,13 @@ class TcpExchanges:
             if not isinstance(answer, MeetAnswer):
                 raise PeerError("type", f"a meeting was answered with {type(answer).__name__}")
             if other == mine.member:
-                return other
+                return other  # the address is our own
 
             if answer.verdict == meeting.REFUSED:
                 raise MeetRefused(answer.text)
             self._refuse_far_releases([answer.claim])
+
+            # A BUSY with a text will not pass in a moment, so the caller must try another address.
             if answer.verdict == meeting.BUSY and answer.text:
                 raise PeerError("cluster", answer.text)
             if answer.verdict == meeting.BUSY:
@@ -306,6 +311,7 @@ class TcpExchanges:
                 ) from None
             finally:
                 self._hosting -= 1
+
         return other
 
     async def _adopt(
@@ -324,12 +330,16 @@ class TcpExchanges:
         try:
             await self._send_request(stream, Fetch(()), codec)
             _sender, (records, registers) = await self._listen_half(reader, codec)
+
+            # Everything is checked before we move, because the move discards our own registers.
             decided = {news.name: as_value(news) for news in registers}
             for name, value in decided.items():
                 check_content(name, value)
             voters = decided.pop(VOTERS, None)
             if voters is None or not records:
                 raise PeerError("malformed", f"cluster {cluster_id} was offered without voters or members")
+
+            # Another member may have joined us while we were reading.
             if not self._meeting_side().free:
                 raise TryAgain(f"cannot move to cluster {cluster_id} now: no longer empty and alone")
 
@@ -344,6 +354,7 @@ class TcpExchanges:
             raise PeerError("malformed", str(error)) from None
         finally:
             self._moving = False
+
         await self._swap(stream, reader)  # exchange as a member, so that the peer lists us at once
 
     def _own_record(self) -> MemberRecord:
@@ -356,6 +367,7 @@ class TcpExchanges:
                 raise MeetRefused(conflict)
 
     def _keep_keys(self, keyring: Keyring) -> None:
+        """Stores and uses the keys of the cluster that we join."""
         if (handover := self._host.handover()) is None:
             raise TryAgain("this member has been given a key file meanwhile")
         handover.keep(keyring)
@@ -376,6 +388,7 @@ class TcpExchanges:
                 self._host.admit(source)
                 if self._connections.available_tokens < 1:
                     raise PeerError("size", f"more than {self._config.connections_max} connections")
+
                 reader = self._reader(stream)
                 async with self._connections:
                     first = await self._answer_all(stream, reader, source)
@@ -420,8 +433,9 @@ class TcpExchanges:
         elif isinstance(message, Exchange):
             records, registers = message.records, message.registers
             if not message.last:
-                _sender, more = await self._listen_half(reader, self._host.codec)
-                records, registers = records + more[0], registers + more[1]
+                _sender, (more_records, more_registers) = await self._listen_half(reader, self._host.codec)
+                records += more_records
+                registers += more_registers
             self._host.take(envelope.sender, records, registers)
             await self._send_half(stream)
         elif isinstance(message, RegisterRound | News):
@@ -438,6 +452,7 @@ class TcpExchanges:
             if error.reason != "key" or (handover := self._host.handover()) is None:
                 raise
 
+        # We do not have its key. But a member that joins may have used the password instead (handover.py).
         codec = handover.codec(codec.cluster)
         envelope = codec.decode(frame, bytes_max, frame=True)
         if not isinstance(envelope.message, Meet):
@@ -457,6 +472,7 @@ class TcpExchanges:
         asked = envelope.message
         assert isinstance(asked, Meet)
         keyring = offered_keys(asked.keys)
+
         asker = meeting.MeetingSide(
             envelope.cluster, asked.alone, asked.owns_slots, has_several_seeds=asked.has_several_seeds
         )
@@ -466,6 +482,7 @@ class TcpExchanges:
         answer = MeetAnswer(verdict, text, self._own_record())
 
         if verdict == meeting.ADOPT_MINE:
+            # The asker adopts our cluster id, so we must keep it until the asker has joined.
             self._hosting += 1
             try:
                 await self._send_request(stream, replace(answer, keys=approach.offer), approach.codec)
@@ -482,6 +499,7 @@ class TcpExchanges:
             await self._send_request(stream, answer, approach.codec)
             return
 
+        # We adopt the asker's id on a connection of our own. Until then, other meetings must find us busy.
         self._promised = True
         try:
             await self._send_request(stream, answer, approach.codec)
@@ -539,6 +557,7 @@ async def read_half(reader: FrameReader, codec: Codec, frame_bytes_max: int) -> 
     """
     records: list[MemberRecord] = []
     registers: list[RegisterNews] = []
+
     for _ in range(CHUNKS_MAX):
         envelope = await _read(reader, codec, frame_bytes_max)
         if not isinstance(envelope.message, Exchange):

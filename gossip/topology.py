@@ -136,7 +136,11 @@ class ShardView:
 
     def has_given_up(self, position: tuple[int, int]) -> bool:
         """Whether the shard went on from older data than that of a copy with this epoch and offset."""
-        return bool(self.fallback) and position[0] < self.fallback[0] and position > self.fallback[1:]
+        if not self.fallback:
+            return False
+
+        began_in, began_with = self.fallback[0], self.fallback[1:]
+        return position[0] < began_in and position > began_with
 
     def fallen_back_to(self, position: tuple[int, int] | None) -> ShardView:
         """The shard, if this epoch begins with that data although other copies may have more. None: no."""
@@ -165,6 +169,8 @@ class ShardView:
     def to_data(self) -> Plain:
         """As content of the register `shard/<id>`."""
         data: dict[str, Plain] = {"primary": self.primary, "in_sync": self.in_sync, "epoch": self.epoch}
+
+        # The other fields are left out while they have their defaults.
         if self.successor:
             data["heir"] = self.successor
         if self.quorum:
@@ -179,6 +185,7 @@ class ShardView:
             data["intact"] = self.intact_since
         if self.fallback:
             data["fallback"] = self.fallback
+
         return data
 
     @classmethod
@@ -192,6 +199,7 @@ class ShardView:
             return cls(shard_id)
         if not isinstance(data, Mapping):
             raise MessageError(f"register 'shard/{shard_id}' does not hold a map")
+
         primary, in_sync, epoch = data.get("primary"), data.get("in_sync"), data.get("epoch")
         if not isinstance(primary, str) or not isinstance(epoch, int) or isinstance(epoch, bool):
             raise MessageError(f"register 'shard/{shard_id}' holds no primary or no epoch")
@@ -202,24 +210,30 @@ class ShardView:
             raise MessageError(
                 f"register 'shard/{shard_id}' has something else than member ids in its in-sync set"
             )
+
+        # The remaining fields are optional: see `to_data`.
         successor = data.get("heir", "")
         if not isinstance(successor, str):
             raise MessageError(f"register 'shard/{shard_id}' holds a successor that is no member id")
+
         quorum = data.get("quorum", False)
         if not isinstance(quorum, bool):
             raise MessageError(f"register 'shard/{shard_id}' says neither yes nor no to quorum")
         synced = data.get("synced", False)
         if not isinstance(synced, bool):
             raise MessageError(f"register 'shard/{shard_id}' says neither yes nor no to synced")
+
         giving = data.get("giving", "")
         if not isinstance(giving, str):
             raise MessageError(f"register 'shard/{shard_id}' holds slots to give that are no text")
         emptied = data.get("emptied", "")
         if not isinstance(emptied, str):
             raise MessageError(f"register 'shard/{shard_id}' holds emptied slots that are no text")
+
         intact = data.get("intact", 0)
         if not isinstance(intact, int) or isinstance(intact, bool):
             raise MessageError(f"register 'shard/{shard_id}' is intact since something that is no epoch")
+
         shard = cls(shard_id, primary, members, epoch, successor, quorum, synced, giving, emptied, intact)
         match data.get("fallback"):
             case None:
@@ -236,16 +250,20 @@ def _slots_named(words: list[str]) -> list[int]:
 
 @lru_cache(maxsize=16)  # a tool's move asks for each of its slots
 def _emptied_slots(text: str) -> frozenset[int]:
+    """The inverse of `write_emptied`."""
     if not text.startswith("x"):
         return frozenset(_slots_named(text.split()))
-    return frozenset(slot for slot, bit in enumerate(reversed(f"{int(text[1:], 16):b}")) if bit == "1")
+
+    lowest_bit_first = reversed(f"{int(text[1:], 16):b}")
+    return frozenset(slot for slot, bit in enumerate(lowest_bit_first) if bit == "1")
 
 
 def write_emptied(slots: Iterable[int]) -> str:
     """The shorter of '<first>-<last> ...' and 'x<bitmap in hex>', so never more than about 4 KB."""
     ranges = slot_ranges(sorted(slots))
+    as_ranges = " ".join(f"{first}-{last}" for first, last in ranges)
     bitmap = sum((2 << last) - (1 << first) for first, last in ranges)
-    return min(" ".join(f"{first}-{last}" for first, last in ranges), f"x{bitmap:x}", key=len)
+    return min(as_ranges, f"x{bitmap:x}", key=len)
 
 
 def rules_from_data(data: Plain) -> str:
@@ -284,8 +302,10 @@ def ranges_from_data(data: Plain) -> tuple[Range, ...]:
         return ()
     if not isinstance(data, (tuple, list)):
         raise MessageError("register 'slots' does not hold a list of ranges")
+
     ranges: list[Range] = []
     after = -1
+
     for item in data:
         if not isinstance(item, (tuple, list)) or len(item) != 3:
             raise MessageError("register 'slots' holds something else than [first, last, shard id]")
@@ -294,6 +314,7 @@ def ranges_from_data(data: Plain) -> tuple[Range, ...]:
             raise MessageError("register 'slots' holds a range of wrong types")
         if not after < first <= last < SLOT_COUNT or not shard_id:
             raise MessageError(f"register 'slots' holds a range out of place: {first}-{last}")
+
         ranges.append((first, last, shard_id))
         after = last
     return tuple(ranges)
@@ -391,8 +412,11 @@ class Topology:
             slots_version: the version of the register `slots`, which shows which of two slot maps is newer.
             predecessor: the previous snapshot. Its slot table is reused if the ranges are the same.
         """
-        same = predecessor is not None and predecessor._slots.ranges == ranges
-        slots = predecessor._slots if same and predecessor is not None else _SlotMap.of(ranges)
+        if predecessor is not None and predecessor._slots.ranges == ranges:
+            slots = predecessor._slots
+        else:
+            slots = _SlotMap.of(ranges)
+
         return cls(
             version=version,
             cluster_id=cluster_id,
@@ -450,6 +474,7 @@ class Topology:
     def replicas_of(self, shard_id: str) -> tuple[MemberView, ...]:
         """The shard's members other than its decided primary, sorted by id. Dead members are included."""
         if not self._replicas and self.members:
+            # The empty entry marks the table as filled, even if no shard has a replica.
             found: dict[str, list[MemberView]] = {"": []}
             for member_id in sorted(self.members):
                 member = self.members[member_id]
@@ -457,6 +482,7 @@ class Topology:
                 if member.shard_id and (shard is None or shard.primary != member_id):
                     found.setdefault(member.shard_id, []).append(member)
             self._replicas.update({each: tuple(views) for each, views in found.items()})
+
         return self._replicas.get(shard_id, ())
 
     def shard_led_by(self, member_id: str) -> ShardView | None:
@@ -466,4 +492,6 @@ class Topology:
             shard = self.shards.get(member.shard_id)
             if shard is not None and shard.primary == member_id:
                 return shard
+
+        # The registers may name it although it announces another shard, or none.
         return self.shards.get(self._led.get(member_id, ""))

@@ -59,6 +59,7 @@ async def resolve(host: str, *, like: str | None = "0.0.0.0") -> list[str]:
             found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
         except UnicodeError:
             raise OSError(f"{host!a} is not a host name") from None
+
         addresses = dict.fromkeys(str(each[4][0]) for each in found)
         if like is None:
             return list(addresses)
@@ -91,13 +92,17 @@ class Datagrams:
                     self._socket.setsockopt(socket.IPPROTO_IP, IP_RECVERR, 1)
                 else:
                     self._socket.setsockopt(socket.IPPROTO_IPV6, IPV6_RECVERR, 1)
+
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
             self._socket.bind((host, port))
             self.port: int = self._socket.getsockname()[1]
+
+            # The name lets members on this machine prove that our process has ended (kernel.py).
             self._name = kernel.reserve((host, self.port))
         except BaseException:
             self._socket.close()
             raise
+
         self.unreachable: list[Address] = []
         """The addresses that caused an ICMP port unreachable. The shell empties the list."""
 
@@ -121,6 +126,7 @@ class Datagrams:
             except OSError:  # the kernel reports each kind of ICMP error with another errno
                 self._read_errors()
                 continue
+
             address = (source[0], source[1])
             kernel.NEIGHBOURS.spoke(address)
             yield data, address
@@ -133,6 +139,7 @@ class Datagrams:
         """
         if not _is_literal(address[0], self._family):
             return False
+
         kernel.NEIGHBOURS.spoken_to(address)
         for _ in range(2):  # the first try may only report a pending error about another peer
             try:
@@ -151,11 +158,13 @@ class Datagrams:
             self._name.close()
 
     def _read_errors(self) -> None:
+        """Reads the socket's queue of ICMP errors, and notes the addresses whose port was closed."""
         for _ in range(ERRORS_PER_CALL):
             try:
                 _data, ancillary, _flags, about = self._socket.recvmsg(0, 512, socket.MSG_ERRQUEUE)
             except OSError:
                 return  # empty: EAGAIN, or the report that was pending on the socket itself
+
             for _level, kind, report in ancillary:
                 if kind in (IP_RECVERR, IPV6_RECVERR) and len(report) >= 4:
                     (code,) = struct.unpack_from("=I", report)
@@ -183,6 +192,7 @@ class DatagramSockets:
         except BaseException:
             self.close()
             raise
+
         self._only = next(iter(self._sockets.values())) if len(self._sockets) == 1 else None
 
     async def wait_readable(self) -> None:
@@ -204,10 +214,11 @@ class DatagramSockets:
         """As `Datagrams.send`, from the address at which the receiver can answer."""
         if self._only is not None:
             return self._only.send(data, address)
+
         best = self._sockets.get(_source_for(address[0]))
         if best is not None:
             return best.send(data, address)
-        return any(each.send(data, address) for each in self._sockets.values())
+        return any(each.send(data, address) for each in self._sockets.values())  # ends at the first success
 
     def take_unreachable(self) -> list[Address]:
         """The addresses that caused an ICMP port unreachable since the last call, each once."""
@@ -247,6 +258,7 @@ async def connect(address: Address) -> trio.SocketStream:
         family = family_of(address[0])
     except ValueError:  # the host came from a peer, and we resolve no names for peers
         raise PeerError("malformed", f"{address[0]!r} is not an IP address") from None
+
     connection = trio.socket.socket(family)
     try:
         await connection.connect(address)
@@ -288,15 +300,18 @@ class FrameReader:
         length_bytes = await self._take(LENGTH_BYTES)
         if length_bytes is None:
             return None
+
         length = int.from_bytes(length_bytes, "big")
         if length > self._bytes_max:
             raise PeerError("size", f"frame of {length} bytes announced, at most {self._bytes_max} are read")
+
         frame = await self._take(length)
         if frame is None:
             raise PeerError("malformed", "connection closed between a frame's length and its bytes")
         return frame
 
     async def _take(self, count: int) -> bytes | None:
+        """The next `count` bytes; None if the peer has closed before the first."""
         while len(self._buffer) < count:
             data = await self._stream.receive_some(65_536)
             if not data:
@@ -304,6 +319,7 @@ class FrameReader:
                     raise PeerError("malformed", "connection closed in the middle of a frame")
                 return None
             self._buffer += data
+
         taken = bytes(self._buffer[:count])
         del self._buffer[:count]
         return taken

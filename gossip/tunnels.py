@@ -127,6 +127,7 @@ class Tunnels:
             queue, queued = trio.open_memory_channel[Envelope](QUEUED_MAX)
             self._outgoing[address] = _Outgoing(queue, self._host.codec, self._host.now_ms())
             self._nursery.start_soon(self._run, address, queued)
+
         self._outgoing[address].put(self._hello(misses_answers=misses_answers))
 
     def _hello(self, *, misses_answers: bool) -> Envelope:
@@ -138,24 +139,28 @@ class Tunnels:
         try:
             with trio.fail_after(self._config.connect_timeout_ms / 1000):
                 stream = await connect(address)
+
             async with stream, trio.open_nursery() as nursery:
-                # After a cut, a new connection is quicker than the old one's next retransmission.
+                # After a network partition, a new connection is quicker than the old one's retransmission.
                 with IfSupported():
                     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, self._config.lease_ms)
                 self._outgoing[address].is_connected = True
+
                 nursery.start_soon(self._write, stream, queued)
                 nursery.start_soon(self._greet_until_idle, address, nursery.cancel_scope)
+
+                # The receiver sends nothing but a recovery's notice, so this read waits for the tunnel's end.
                 notice = await FrameReader(stream, self._config.datagram_bytes_max).next()
                 if notice is not None:
                     self._host.receive(notice, address)
                 raise trio.BrokenResourceError("closed by the receiver")
         except* (OSError, PeerError, trio.TooSlowError, trio.BrokenResourceError) as ended:
             _log.debug("the tunnel to %s:%d has ended: %r", *address, ended.exceptions)
+            # A tunnel that was connected and has been closed counts as needless (fallback.py).
             if self.reaches(address):
                 self._fallback.dismissed(self._host.now_ms())
-                self._fallback.note_slow_answer(
-                    self._outgoing[address].slowest_answer_ms, self._host.now_ms()
-                )
+                slowest_ms = self._outgoing[address].slowest_answer_ms
+                self._fallback.note_slow_answer(slowest_ms, self._host.now_ms())
         finally:
             del self._outgoing[address]
 
@@ -175,9 +180,11 @@ class Tunnels:
         while self._host.now_ms() - tunnel.used_ms < IDLE_MS:
             await trio.sleep(pause_ms / 1000)
             pause_ms = min(2 * pause_ms, HELLO_PAUSE_MS_MAX)
+
             hello = self._hello(misses_answers=False)
             self._host.post(self._host.codec.encode(hello), address)
             tunnel.put(hello)
+
         self._fallback.closed_idle(address, self._host.now_ms())
         scope.cancel()
 
@@ -190,6 +197,8 @@ class Tunnels:
             self._note_answer(envelope.sender, source, by_udp=by_udp)
         elif isinstance(message, TunnelHello) and message.misses_answers:
             self._open((message.host, message.bus_port), misses_answers=False)
+
+        # UDP from the sender arrives, so its tunnel to us is needless.
         if by_udp and (tunnel := self._incoming.pop(envelope.sender, None)) is not None:
             tunnel.scope.cancel()
             if tunnel.is_proven and not self.without_udp():
@@ -221,6 +230,8 @@ class Tunnels:
         data = await reader.next()
         if data is None:
             return None
+
+        # If the sender's cluster was replaced, `receive` makes the core call `turn_away` with the notice.
         self._notices[source] = []
         first = self._host.receive(data, source)
         for notice in self._notices.pop(source):
@@ -236,10 +247,13 @@ class Tunnels:
         hello, sender = first.message, first.sender
         if not isinstance(hello, TunnelHello):
             raise PeerError("type", f"a tunnel began with {type(hello).__name__}")
+
+        # A sender has one tunnel to us, so a new one replaces the old.
         if sender in self._incoming:
             self._incoming[sender].scope.cancel()
         elif len(self._incoming) >= TUNNELS_MAX:
             raise PeerError("size", f"more than {TUNNELS_MAX} tunnels")
+
         tunnel = self._incoming[sender] = _Incoming((hello.host, hello.bus_port))
         try:
             with tunnel.scope:
@@ -257,10 +271,12 @@ class Tunnels:
             data = await reader.next()
             if data is None:
                 return
+
             self._host.admit(source)  # the list may have changed
             kernel.NEIGHBOURS.spoke(tunnel.address)
             if self._host.receive(data, tunnel.address) is None:
                 return
+
             datagrams += 1
             if datagrams % DATAGRAMS_PER_TURN == 0:  # a backlog must not delay clients
                 await trio.lowlevel.checkpoint()

@@ -34,6 +34,7 @@ class Views:
     """
 
     def __init__(self) -> None:
+        # By member: the metadata and status that its view was built from, and that view.
         self._members: dict[str, tuple[Meta, MemberStatus, MemberView]] = {}
         self._decided: dict[str, Value] = {}  # the registers that `_shards` reflects
         self._shards: dict[str, ShardView] = {}
@@ -53,6 +54,8 @@ class Views:
         detector.vitals_moved.clear()
         mine = _own_view(detector)
         members = {mine.id: mine}
+
+        # A member's view is built anew only if something in it has changed.
         kept = self._members
         listed: dict[str, tuple[Meta, MemberStatus, MemberView]] = {}
         for member in detector.members:
@@ -71,6 +74,7 @@ class Views:
             listed[member.id] = last
             members[member.id] = last[2]
         self._members = listed
+
         slots = decided.get(SLOTS_REGISTER)
         return Topology.build(
             version=version,
@@ -94,9 +98,12 @@ class Views:
         changed = [_own_view(detector)]
         for member_id in sorted(detector.vitals_moved):
             member, last = detector.members.get(member_id), self._members.get(member_id)
+            # A change of metadata or status must wait for `build`, because it needs a new topology version.
             if member and last and last[0] == member.meta and last[1] is member.status:
-                changed.append(_view_of(member))
-                self._members[member_id] = (member.meta, member.status, changed[-1])
+                view = _view_of(member)
+                changed.append(view)
+                self._members[member_id] = (member.meta, member.status, view)
+
         detector.vitals_moved.clear()
         return topology.with_members(changed)
 
@@ -170,7 +177,8 @@ def _own_view(me: Detector) -> MemberView:
 
 
 def _view_of(member: Member) -> MemberView:
-    status, stored = cast(ViewStatus, member.status.value), (member.stored_epoch, member.stored_offset)
+    status = cast(ViewStatus, member.status.value)
+    stored = (member.stored_epoch, member.stored_offset)
     return _view(member.id, member.meta, status, member.incarnation, member.offset, member.epoch_seen, stored)
 
 

@@ -54,14 +54,18 @@ def voters_after_stop(
     staying = [each for each in staying if each in voters or members[each].may_vote]
     if spare_votes(voters, staying) > 0 or not staying:
         return voters
+
+    # The members that stay must be a majority of the new set, which limits its size.
     size = min(len(voters), 2 * len(staying) - 1)
     kept = [voter for voter in voters if voter in staying]
     chosen = choose_voters(kept, [members[each] for each in staying if each not in voters], members, size)
+
     # The other seats remain with those most likely to return. Routers are also scaled away without notice.
     absent = sorted(
         {*voters, *returning}.difference(staying),
         key=lambda voter: (voter not in members or members[voter].kind == "router", voter),
     )
+
     wanted = tuple(sorted([*chosen, *absent][:size]))
     return wanted if spare_votes(wanted, staying) > spare_votes(voters, staying) else voters
 
@@ -98,11 +102,14 @@ class RollCall:
         self.may_stop = False
         self.wanted: tuple[str, ...] | None = None
         self.due_ms = now_ms
-        self._me, self._config = me, config
+
+        self._me = me
+        self._config = config
         self._needed_since_ms = now_ms
         self._sequence = INTEGER_MAX - now_ms  # far above those of probes
         self._voters_version = 0
         self._delay_ms = 0  # the most that our own timer was late
+
         self._called: set[str] = set()
         self._silent_since_ms: dict[str, int] = {}  # by member: its first ping without an answer
         self._answers: dict[str, int] = {}  # by member: its sum of register versions
@@ -123,13 +130,18 @@ class RollCall:
         """
         self._delay_ms = max(self._delay_ms, now_ms - self.due_ms)
         current, members = topology.voter_set, topology.members
+
         if current.version != self._voters_version:  # those that stay must know the new set before we go
-            self._voters_version, self._sequence = current.version, self._sequence - 1
+            self._voters_version = current.version
+            self._sequence -= 1  # earlier answers no longer count
             self._answers.clear()
             self._called.clear()
+
         running = {each.id for each in members.values() if self._runs(each, now_ms)}
         leaving = running.intersection([self._me, *stopping])
         staying = running - leaving
+
+        # An answer confirms that a member stays, unless it knows a decision that we have missed.
         confirmed = {each for each in staying if self._answers.get(each, INTEGER_MAX) <= registers_sum}
         target = current.joining or _target(topology, staying, leaving)
         is_certain = staying.intersection([*current.voters, *target]) <= confirmed
@@ -137,20 +149,27 @@ class RollCall:
 
         self.wanted = None
         if topology.replaced or not current.has_quorum(running):
+            # No change could be decided, so waiting would not help.
             is_needed = False
         elif current.joining or (proposers and target != current.voters):
             is_needed = True
             if is_certain and now_ms >= self.due_ms and self._has_turn(proposers, now_ms):
                 self.wanted = target
         else:
+            # No change is planned. But without a vote to spare, the voters must confirm that they stay.
             is_needed = not is_certain and spare_votes(current.voters, confirmed) <= 0
+
+        # The wait has a limit, which grows while this process is slow.
         if not is_needed:
             self._needed_since_ms = now_ms
         limit_ms = self._config.propose_timeout_ms * self._answer_ms // (self._config.lease_ms // 2)
         self.may_stop = not is_needed or now_ms - self._needed_since_ms >= limit_ms
 
         # In a large cluster all may be stopping, so only the voters look for members that stay.
-        others = members if len(members) <= SMALL_CLUSTER else target if self._me in proposers else ()
+        if len(members) <= SMALL_CLUSTER:
+            others: Collection[str] = members
+        else:
+            others = target if self._me in proposers else ()
         return self._call({*current.everyone(), *others} - {self._me}, now_ms)
 
     @property
@@ -168,9 +187,11 @@ class RollCall:
         return self._me in proposers[:turns]
 
     def _call(self, members: set[str], now_ms: int) -> list[Ping]:
+        """The pings for those of `members` that have had none in this probe timeout."""
         if now_ms >= self.due_ms:
             self.due_ms = now_ms + self._config.probe_timeout_ms
             self._called.clear()
+
         due = sorted(members - self._called)
         self._called.update(due)
         for member in due:
@@ -187,7 +208,9 @@ def _target(topology: Topology, staying: set[str], leaving: set[str]) -> tuple[s
     nodes = {each.id for each in members.values() if each.kind == "node" and each.status != "left"}
     if nodes & staying:
         return voters_after_stop(members, voters, staying)
+
     if leaving.intersection(voters) <= nodes or spare_votes(voters, staying | nodes) >= 0:
         return voters
+
     primaries = nodes.intersection(shard.primary for shard in topology.shards.values())
     return voters_after_stop(members, voters, staying, primaries)

@@ -82,9 +82,12 @@ def next_voters(
         if member_id in spare
         or _is_gone(members.get(member_id), dead_since_ms.get(member_id), now_ms, policy)
     }
+
+    # A voter that may not vote is replaced only while all voters are alive. Otherwise the others could be
+    # left with a majority of voters that are down.
     if all(voter in members and members[voter].status == "alive" for voter in current.voters):
-        # Only then, because the others could be left with a majority of voters that are down.
         gone.update(voter for voter in current.voters if not members[voter].may_vote)
+
     candidates = [
         members[member_id]
         for member_id in sorted(members)
@@ -106,18 +109,24 @@ def _best_set(
     candidates: list[MemberView],
     policy: VoterPolicy,
 ) -> tuple[str, ...] | None:
+    """The set without the voters that are `gone`, at the best size and spread; None for no change."""
     kept = [voter for voter in current.voters if voter not in gone]
     if not kept and not candidates:
         return None
+
     size = _odd_at_most(min(policy.wanted, len(kept) + len(candidates)))
+    # A smaller set is better than one whose majority is on a single machine.
     if fewer := _size_that_spreads([*(members[voter] for voter in kept), *candidates], size):
         if len(current.voters) > fewer:
             return choose_voters(kept, candidates, members, fewer)
         size = fewer
+
     if not gone and len(current.voters) == size:
         return _moved_out(kept, candidates, members)
-    if not gone and len(current.voters) > size and len(current.voters) % 2 == 1:
-        return None  # the set is larger than wanted but works, which is not worth a change
+    is_larger_but_odd = len(current.voters) > size and len(current.voters) % 2 == 1
+    if not gone and is_larger_but_odd:
+        return None  # it works, so shrinking it is not worth a change
+
     return choose_voters(kept, candidates, members, size)
 
 
@@ -147,6 +156,8 @@ def _size_that_spreads(pool: Sequence[MemberView], size: int) -> int:
     has_0_13 = any(member.version.startswith("0.13.") for member in pool)
     if has_0_13 and not all(member.machine_name for member in pool):  # it would enlarge the set again
         return 0
+
+    # A size spreads if its seats can be filled with at most a minority of them from each machine.
     counts = Counter(member.machine for member in pool).values()
     spreading = (each for each in range(size, 1, -2) if sum(min(n, each // 2) for n in counts) >= each)
     largest = next(spreading, size)
@@ -163,8 +174,10 @@ def choose_voters(
         best = _next_to_join(pool, _Load(chosen, members))
         pool.remove(best)
         chosen.append(best.id)
+
     while len(chosen) > size:
         chosen.remove(_next_to_go(chosen, members, _Load(chosen, members)))
+
     return tuple(sorted(chosen))
 
 
@@ -175,17 +188,22 @@ def _moved_out(
     crowding = _Load(voters, members).crowding
     in_zone, on_machine = crowding
     zones = {members[voter].zone for voter in voters} | {each.zone for each in candidates}
-    if not on_machine and not (in_zone and len(zones) > 1):
+    can_leave_zone = in_zone and len(zones) > 1
+    if not on_machine and not can_leave_zone:
         return None
+
+    # Candidates in the same zone and on the same machine help equally, so one stands for all.
     places = {(each.zone, each.machine): each.id for each in candidates}
     untried = list(voters)
     while untried:
         goes = _next_to_go(untried, members, _Load(voters, members))
         untried.remove(goes)
         staying = [voter for voter in voters if voter != goes]
+
         helps = {at for at, each in places.items() if _Load([*staying, each], members).crowding < crowding}
         if better := [each for each in candidates if (each.zone, each.machine) in helps]:
             return tuple(sorted([*staying, _next_to_join(better, _Load(staying, members)).id]))
+
     return None
 
 

@@ -57,13 +57,16 @@ def freeze(value: object, *, depth: int = 0) -> Plain:
         return value
     if depth >= VALUE_DEPTH_MAX:
         raise MessageError(f"register value nested deeper than {VALUE_DEPTH_MAX}")
+
     if isinstance(value, _ARRAYS):
         if len(value) > VALUE_ITEMS_MAX:
             raise MessageError(f"register value of {len(value)} items, more than {VALUE_ITEMS_MAX}")
         return tuple(freeze(item, depth=depth + 1) for item in value)
+
     if isinstance(value, Mapping):
         if len(value) > VALUE_ITEMS_MAX:
             raise MessageError(f"register value of {len(value)} fields, more than {VALUE_ITEMS_MAX}")
+
         frozen: dict[str, Plain] = {}
         for key in value:
             if not isinstance(key, str):
@@ -136,11 +139,13 @@ class VoterSet:
         Returns None if too few voters have a time. Members that are not voters are ignored.
         """
         latest_ms: int | None = None
-        for electorate in (self.voters, self.joining) if self.joining else (self.voters,):
+        electorates = (self.voters, self.joining) if self.joining else (self.voters,)
+        for electorate in electorates:
             reached = [times_ms[member] for member in electorate if member in times_ms]
             needed = len(electorate) // 2 + 1
             if len(reached) < needed:
                 return None
+
             reached.sort(reverse=True)
             time_ms = reached[needed - 1]
             if latest_ms is None or time_ms < latest_ms:
@@ -302,9 +307,11 @@ def decode(item: object) -> Message:
     wanted = _FIELDS.get(kind)
     if wanted is None or len(item) != wanted:
         raise MessageError(f"register message {kind[:32]!r} with {len(item)} fields is not known here")
+
     register = _text(item[1], "a register's name")
     ballot = Ballot.from_wire(item[2])
     rest: tuple[Any, ...] = tuple(item[3:])
+
     if kind == "prepare":
         return Prepare(register, ballot, VoterSet.from_wire(rest[0]))
     if kind == "accept":

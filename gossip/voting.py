@@ -88,6 +88,7 @@ class Voting:
         self._now_ms = now_ms
         self._is_gone = is_gone
         self._lease_moved = lease_moved
+
         self.registers = Registers(
             me,
             VoterSet(1, (me,)),
@@ -98,16 +99,19 @@ class Voting:
             may_change=self.may_change,
             is_unwanted=self._deposes_primary,
         )
+
         self.granted = LeaseVoter(config.lease_ms, forgot_until_ms)
         self._electorate = self.registers.voter_set.voters
         self.held = LeaseHolder(me, config.lease_ms, config.lease_margin_ms, config.beat_ms)
         self.repair = Repair(config.lease_ms, Random(rng.getrandbits(64)))
         self.pre_vote: PreVote | None = None
         self._delay = VoterDelay(config.lease_ms)
+
         self.saved_voters_version = 0
         """The version of a voter set that is in our state file. No restart takes us back behind it."""
         self._release: LeaseRelease | None = None  # our last one, until we want a lease again
         self._lease_reported_ms = 0
+
         self._parsed: dict[str, tuple[Value, ShardView]] = {}  # a cache: every lease renewal needs its shard
         self._actions: list[Action] = []
         self.messages_dropped = 0
@@ -141,8 +145,11 @@ class Voting:
         if wake_ms is not None and wake_ms <= now_ms:
             self.registers.repeat_ms_min = self._repeat_ms_min(now_ms)
             self.queue(self.registers.tick(now_ms))
+
+        # Voters that refuse us a lease may have accepted a successor that nobody has learned of (repair.py).
         if self.held.over(now_ms):
             self.repair.doubt(shard_register(self.held.shard_id), "leaseless", now_ms)
+
         for register in self.repair.due(now_ms):
             self.queue(self.registers.read(register, now_ms))
 
@@ -156,6 +163,7 @@ class Voting:
             self.repair.settle(shard_register(self.held.shard_id), ("leaseless", "lapsed"))
         if shard_id:
             self.pre_vote = self._release = None
+
         self.held.serve(shard_id, epoch, self.voter_set, now_ms)
         self._notify_lease()
 
@@ -168,14 +176,16 @@ class Voting:
     # -- registers --------------------------------------------------------------------------------------
 
     def propose(self, register: str, change: Change, timeout_ms: int | None, *, stops: bool = False) -> int:
-        """Begins a proposal; `Decided` or `ProposalFailed` with the id returned ends it. See
-        `Registers.propose`."""
+        """Begins a proposal, which ends with `Decided` or `ProposalFailed`. See `Registers.propose`."""
         proposal_id, actions = self.registers.propose(
             register, change, self._now_ms(), timeout_ms=timeout_ms, stops=stops
         )
+
+        # A proposal that follows a pre-vote is tied to it: `_count_pre_vote` prolongs or ends it.
         vote = self.pre_vote
         if vote is not None and vote.verdict == "yes" and register == shard_register(vote.shard_id):
             vote.proposal_id, vote.proposed_ms = proposal_id, self._now_ms()
+
         self.queue(actions)
         return proposal_id
 
@@ -202,7 +212,7 @@ class Voting:
         try:
             message = decode(payload)
             if isinstance(message, VoteRequest):
-                self.repair.give_way(message.register, self._now_ms())
+                self.repair.give_way(message.register, self._now_ms())  # our repair read would outbid it
             self.queue(self.registers.receive(sender, message, self._now_ms()))
         except MessageError as error:
             raise PeerError("malformed", str(error)) from None
@@ -223,17 +233,20 @@ class Voting:
         self.granted = LeaseVoter(self._config.lease_ms, 0)
         self._release, self.saved_voters_version = None, 0
         self.repair.clear()
+
         actions = self.registers.move_to(voters, decided, self._now_ms())
         self._electorate = voters.voters
         self._assume_leases()
         self.queue(actions)
 
     def restore(self, state: Mapping[str, Plain]) -> None:
-        """Take over the registers of our previous run. Raises MessageError: the state is damaged."""
+        """Takes over the registers of our previous run. Raises MessageError if the state is damaged."""
         self.registers.restore(state)
         self.saved_voters_version = self.voter_set.version
         self._electorate = self.registers.voter_set.voters
         self._assume_leases()
+
+        # Our voter may have accepted values whose outcome it had not learned when it stopped.
         for register in self.registers.acceptor.ledgers:
             self._review(register, self._now_ms())
 
@@ -241,6 +254,7 @@ class Voting:
         """Appends actions to the queue, and updates which registers need repair."""
         now_ms = self._now_ms()
         self._note_electorate(now_ms)
+
         for action in actions:
             if isinstance(action, PersistVotes | Learned):
                 self._review(action.register, now_ms)
@@ -252,6 +266,7 @@ class Voting:
                 and action.error.unknown
             ):
                 self.repair.doubt(action.register, "unknown", now_ms)
+
             vote = self.pre_vote
             if (
                 vote
@@ -259,6 +274,9 @@ class Voting:
                 and action.proposal_id == vote.proposal_id
             ):
                 vote.proposal_id = None
+
+            # While the disk is far behind, the queue only grows. A message may be dropped, as the network may
+            # drop it.
             if isinstance(action, SendVote) and len(self._actions) >= ACTIONS_MAX:
                 self.messages_dropped += 1
             else:
@@ -270,9 +288,11 @@ class Voting:
         return actions
 
     def _review(self, register: str, now_ms: int) -> None:
+        """Doubts a register while our voter has accepted a newer value than the decided one that we know."""
         ledger = self.registers.acceptor.ledgers.get(register)
         if ledger is None or ledger.accepted is None or register == VOTERS:
             return  # `voters_due` completes changes of the voter set
+
         decided = self.registers.decided.get(register)
         if decided is None or decided.version < ledger.accepted.version:
             self.repair.doubt(register, "accepted", now_ms)
@@ -284,12 +304,13 @@ class Voting:
         decided, vote = self.decided.get(register), self.pre_vote
         if decided is None or not is_shard_register(register):
             return False
+
         shard_id = register.removeprefix(SHARD_PREFIX)
         if vote is not None and vote.shard_id == shard_id and vote.verdict == "yes":
             return False
-        return (
-            ShardView.from_data(shard_id, data).primary != ShardView.from_data(shard_id, decided.data).primary
-        )
+
+        proposed = ShardView.from_data(shard_id, data)
+        return proposed.primary != ShardView.from_data(shard_id, decided.data).primary
 
     def voters_due(
         self,
@@ -306,6 +327,7 @@ class Voting:
         usable = [voter for voter in current.everyone() if voter in members and members[voter].usable]
         if not usable or min(usable) != self._me:
             return None
+
         wanted = next_voters(members, current, gone_since_ms, self._now_ms(), policy, spare)
         return None if wanted == current.voters and not current.joining else wanted
 
@@ -343,6 +365,7 @@ class Voting:
             newest = accepted
         if newest is None:
             return ShardView(shard_id)
+
         parsed = self._parsed.get(shard_id)
         if parsed is None or parsed[0] is not newest:
             parsed = self._parsed[shard_id] = (newest, ShardView.from_data(shard_id, newest.data))
@@ -353,11 +376,15 @@ class Voting:
         granted_ms = wait_ms = 0
         leased_epoch = -1
         self._note_electorate(now_ms)
-        if request.lease_ms == 0:
+
+        is_pre_vote = request.lease_ms == 0
+        if is_pre_vote:
             wait_ms = self._wait_ms(self.newest_shard(request.shard_id), sender, now_ms)
+            # A joining voter has not seen the earlier grants, so it cannot tell.
             if self._me in self._electorate:
                 leased_epoch = self.granted.leased_epoch(request.shard_id)
             if wait_ms == 0:
+                # The candidate is about to begin a round, which our repair read would outbid.
                 self.repair.give_way(shard_register(request.shard_id), now_ms)
         elif self.registers.is_voter:
             shard = self.newest_shard(request.shard_id)
@@ -365,6 +392,7 @@ class Voting:
             granted_ms = self.granted.ask(
                 sender, request.epoch, shard, now_ms, request.lease_ms, asked, request.confirmed_ms
             )
+
         return LeaseGrant(request.shard_id, request.epoch, request.sent_ms, granted_ms, wait_ms, leased_epoch)
 
     def on_grant(self, grant: LeaseGrant, sender: str, now_ms: int) -> None:
@@ -377,11 +405,14 @@ class Voting:
                 vote.answered(sender, grant.sent_ms, grant.wait_ms, now_ms, grant.leased_epoch)
                 self._count_pre_vote(vote)
             return
+
         self.held.answered(sender, grant.sent_ms)
         if grant.granted_ms > 0:
+            # While we had no lease, voters may have accepted a candidate (repair.py).
             had_lapsed = 0 < self.held.valid_until_ms <= now_ms - self._config.lease_ms
             self.held.granted(sender, grant.shard_id, grant.epoch, grant.sent_ms, grant.granted_ms, now_ms)
             self._notify_lease()
+
             if self.held.valid_until_ms > now_ms:
                 register = shard_register(self.held.shard_id)
                 self.repair.settle(register, ("leaseless",))
@@ -395,14 +426,17 @@ class Voting:
         """
         vote, held = self.pre_vote, self.held
         repeat_ms_min = self._repeat_ms_min(now_ms)
+
         if vote is not None and vote.due_ms <= now_ms:
             vote.asked(now_ms, repeat_ms_min)
             self._count_pre_vote(vote)
-            voters, request = self.voter_set.everyone(), LeaseRequest(vote.shard_id, vote.epoch, now_ms, 0)
+            voters = self.voter_set.everyone()
+            request = LeaseRequest(vote.shard_id, vote.epoch, now_ms, 0)
         elif voters := held.renewals(now_ms, slack_ms, repeat_ms_min):
             request = LeaseRequest(held.shard_id, held.epoch, now_ms, held.lease_ms, held.confirmed_ms)
         else:
             return None
+
         if self._me in voters:
             self.on_grant(self.answer(request, self._me, OURS, now_ms), self._me, now_ms)
         return request, tuple(voter for voter in voters if voter != self._me)
@@ -419,10 +453,12 @@ class Voting:
 
     def _count_pre_vote(self, vote: PreVote) -> None:
         has_changed = vote.count(self.voter_set)
+
         if vote.verdict == "yes" and vote.proposal_id is not None:  # the voters are there, however slow
             timeout_ms = self._config.propose_timeout_ms
             latest_ms = vote.proposed_ms + ELECTION_TIMEOUTS_MAX * timeout_ms
             self.registers.prolong(vote.proposal_id, min(self._now_ms() + timeout_ms, latest_ms))
+
         if not has_changed:
             return
         if vote.verdict == "no" and vote.proposal_id is not None:  # the primary got its lease back first
@@ -442,6 +478,7 @@ class Voting:
         self.track_lease("", 0, now_ms)
         if not shard_id:
             return None
+
         self._release = LeaseRelease(shard_id, epoch, sent_ms, self.saved_voters_version)
         self._release_own_grant(now_ms)
         return self._release
@@ -475,16 +512,20 @@ class Voting:
             check_content(register, Value(0, new))
         except MessageError as error:
             return str(error)
+
         if not is_shard_register(register):
             return True
         shard_id = register.removeprefix(SHARD_PREFIX)
         after = ShardView.from_data(shard_id, new)
+
         now_ms = self._now_ms()
         self._note_electorate(now_ms)
+
         before = self.newest_shard(shard_id)
         wait_ms = self._wait_ms(before, after.primary, now_ms)
         if not wait_ms:
             return True
+
         holder = self.granted.holder(shard_id, now_ms) or before.primary
         return (
             f"shard {shard_id} epoch {before.epoch}: the lease of primary {holder} may run {wait_ms} ms more,"
@@ -498,6 +539,7 @@ class Voting:
         unheard = self.granted.holder(shard.id, now_ms, above=shard.epoch)
         if shard.primary in ("", successor) and unheard in ("", successor):
             return 0
+
         holder = self.granted.holder(shard.id, now_ms) or shard.primary
         wait_ms = self.granted.wait_ms(shard.id, successor, now_ms, shard.epoch)
         return 0 if wait_ms <= 0 or self._is_gone(holder) else wait_ms
