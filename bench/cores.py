@@ -87,7 +87,7 @@ class Row:
 _RESULT: Final = Row("a Celery result", partial(exchanges.exchanging, EXCHANGES["result"]), subscribes=True)
 _SPREAD_RESULT: Final = replace(
     _RESULT,
-    title="a Celery result, spread",
+    title="a Celery result, sharded",
     load_at=partial(exchanges.exchanging, replace(EXCHANGES["result"], database=SPREAD)),
 )
 ROWS: Final = {
@@ -99,7 +99,7 @@ ROWS: Final = {
     "result": _RESULT,
     "result-24": replace(_RESULT, title="a Celery result, with 24 nodes", shards=24),
     "spread-result": _SPREAD_RESULT,
-    "spread-result-24": replace(_SPREAD_RESULT, title="a Celery result, spread, with 24 nodes", shards=24),
+    "spread-result-24": replace(_SPREAD_RESULT, title="a Celery result, sharded, with 24 nodes", shards=24),
     "scan": Row(EXCHANGES["scan"].title, partial(exchanges.exchanging, EXCHANGES["scan"]), 2_000),
     "info": Row(_INFO.title, partial(exchanges.exchanging, _INFO), 2_000, at_node=True),
 }
@@ -229,8 +229,8 @@ def page_lines(data: Figures) -> list[str]:
         f" and no replicas, and {exchanges.SHARDS} shards unless the row says otherwise. The nodes' time"
         f" includes what they would use at rest meanwhile. A Celery result is `{EXCHANGES['result'].title}`,"
         " with a new key and channel each time. That is only the last step of a Celery job."
-        " It uses a whole database unless the row says otherwise, and GET and SCAN a"
-        " spread one. With 3 shards, the owner of slot 0 has that whole database, so a result concerns one"
+        " It uses an unsharded database unless the row says otherwise, and GET and SCAN a"
+        " sharded one. With 3 shards, the owner of slot 0 has the unsharded one, so a result concerns one"
         f" node instead of two. Values have {len(VALUE)} bytes.",
         "",
         *table(["", "together", "router", "nodes", "of that at rest", "Redis, us", _MEMORY], costs),

@@ -78,7 +78,7 @@ EXCHANGES: Final = {
         prepare=(_SET, Step(f"SCRIPT LOAD {SCRIPT}", _SHA)),
     ),
     "multi": Exchange("MULTI, INCR, EXPIRE, EXEC", (_COUNT,)),
-    "multi-spread": Exchange("MULTI, INCR, EXPIRE, EXEC in a spread database", (_COUNT,), SPREAD),
+    "multi-spread": Exchange("MULTI, INCR, EXPIRE, EXEC in a sharded database", (_COUNT,), SPREAD),
     "watch": Exchange(
         "WATCH; GET; MULTI, SET, EXEC",
         (Step("WATCH key:#", "+OK"), _GET, Step(f"MULTI; {_SET.commands}; EXEC", "*1")),

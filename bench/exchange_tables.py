@@ -25,8 +25,8 @@ def page_lines(data: Mapping[str, Any]) -> list[str]:
     return [
         "Processor time for each exchange, divided by that of one Redis, with the 95% interval. A semicolon"
         " marks a round trip. One exchange runs at a time, and a job queue has one producer and one worker."
-        " The cluster has three shards, a password and no replicas. MGET uses a spread database, and the"
-        " others a whole one unless the row says otherwise. Values have 200 bytes."
+        " The cluster has three shards, a password and no replicas. MGET uses a sharded database, and the"
+        " others an unsharded one unless the row says otherwise. Values have 200 bytes."
         " [The next section](#several-routers-and-the-cost-of-the-hop) has GET, SCAN and the delivery of a"
         " Celery result.",
         "",

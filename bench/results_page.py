@@ -501,11 +501,11 @@ PARTS: Final[Sequence[tuple[str, str, Callable[[Data], Part]]]] = (
 INTRODUCTION: Final = """# Results
 
 Each section compares Grapevine with its peers in one run, with clients and servers on the same machine.
-`grapevine bench all NAME` repeats the section NAME, and `results/NAME.json` has more figures.
+`grapevine bench all NAME` repeats the section NAME, and `results/NAME.json` has more measurements.
 [Benchmarking](../internals/benchmarking.md) has the method.
 
 A cell with three values lists Grapevine/Redis/Valkey.
-Runs on two cores are noisy: where a figure has no interval, treat differences below 20% as a tie.
+Runs on two cores are noisy: where a number has no interval, treat differences below 20% as a tie.
 """
 
 
