@@ -19,6 +19,7 @@ import pytest
 from chaos.hosts import HUB, inside, ip, name
 from chaos.launching import AttachedProcess
 from tests.support.cluster_files import as_toml
+from tests.support.tmpfs import mount_tmpfs, unmount_tmpfs
 from tests.support.waiting import wait_until
 
 HERE = Path(__file__).parent
@@ -97,11 +98,8 @@ class Machine:
 
     def boot(self):
         if not self._disk.exists():
-            self._disk.mkdir()
             # The overlay's upper layer cannot be on the file system of its lower one.
-            subprocess.run(
-                ["mount", "-t", "tmpfs", "-o", "mode=755,size=1g", "tmpfs", self._disk], check=True
-            )
+            mount_tmpfs(self._disk, "mode=755,size=1g")
             shutil.copytree(self._wheels, self._disk / "upper/wheels")
             (self._disk / "shared").mkdir()
             for folder, target in self._shared.items():
@@ -114,7 +112,7 @@ class Machine:
             *unshare.split(),
             "sh",
             HERE / "boot.sh",
-            self._disk,
+            self._disk.resolve(),
         ]
         if self._cgroup is None:
             words.append(HERE / "init.py")
@@ -146,8 +144,7 @@ class Machine:
         """The next `boot` finds an empty disk."""
         self.power_off()
         if self._disk.exists():
-            subprocess.run(["umount", "--lazy", self._disk], check=True)
-            self._disk.rmdir()
+            unmount_tmpfs(self._disk)
 
 
 def _removed(group):

@@ -9,20 +9,23 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.tmpfs import mount_tmpfs, unmount_tmpfs
+
 FAULTS = ("full", "short", "eio", "fsync")
 
 
 @contextmanager
 def small_disk(directory: Path, size="4m") -> Iterator[Path]:
     """Mounts a tmpfs, or skips the test."""
-    directory.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", directory]
-    if subprocess.run(mount, capture_output=True, check=False).returncode:
-        pytest.skip("mounting a tmpfs needs root")
     try:
-        yield directory
+        mount_tmpfs(directory, f"size={size}")
+    except subprocess.CalledProcessError:
+        pytest.skip("mounting a tmpfs needs root")
+
+    try:
+        yield directory.resolve()
     finally:
-        subprocess.run(["umount", "--lazy", directory], check=True)
+        unmount_tmpfs(directory)
 
 
 def fill(directory: Path) -> Path:
