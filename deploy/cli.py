@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 SERVERS: Final = ("node", "router", "pod")
 LEAN_COMMANDS: Final = ("up", "node", "router", "restart", "down")  # they share a container with the data
+LAZY_PACKAGES: Final = ("client.", "deploy.", "gossip.", "node.", "router.")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -57,6 +58,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
             return bench_main(rest)
         case [name, *_] if argv is None and not name.startswith("-"):  # the command has its own process
+            _import_lazily(name)
             from deploy.container import admit
 
             if refusal := admit(name):
@@ -65,6 +67,19 @@ def main(argv: Sequence[str] | None = None) -> int:
     from deploy.commands.main import main as command_main
 
     return command_main(words)
+
+
+def _import_lazily(name: str) -> None:
+    """Has our modules import each thing at its first use, if this command ends soon.
+
+    One that stays reads its code at the start, for the reason that node/lifecycle/preload.py gives.
+    """
+    from deploy.commands.table import COMMANDS
+
+    if name in COMMANDS and not COMMANDS[name].stays:
+        # Libraries may count on the order of their imports.
+        sys.set_lazy_imports_filter(lambda importer, *_: (importer or "").startswith(LAZY_PACKAGES))
+        sys.set_lazy_imports("all")
 
 
 def _check_kernel(command: str, words: list[str]) -> bool:

@@ -14,6 +14,7 @@ class Command(NamedTuple):
         changes: it takes --dry-run and --yes, and names the cluster that it talks to.
         changing_actions: only these actions do.
         needs_cluster: it makes no sense at a stand-alone node.
+        stays: it may run for days, so an upgrade may replace its files.
     """
 
     name: str
@@ -24,11 +25,18 @@ class Command(NamedTuple):
     changes: bool = False
     changing_actions: tuple[str, ...] = ()
     needs_cluster: bool = False
+    stays: bool = False
 
 
 GROUPS: Final = {
     "start and stop": (
-        Command("up", "start and supervise a cluster on this machine", "deploy.commands.up", changes=True),
+        Command(
+            "up",
+            "start and supervise a cluster on this machine",
+            "deploy.commands.up",
+            changes=True,
+            stays=True,
+        ),
         Command(
             "down",
             "stop a cluster gracefully; its data is kept",
@@ -73,7 +81,13 @@ GROUPS: Final = {
             "deploy.commands.top",
             talks=True,
         ),
-        Command("console", "show a running cluster in the browser", "deploy.commands.console", talks=True),
+        Command(
+            "console",
+            "show a running cluster in the browser",
+            "deploy.commands.console",
+            talks=True,
+            stays=True,
+        ),
         Command(
             "advise",
             "show why reads miss, and what more or less memory would change",
@@ -115,6 +129,7 @@ GROUPS: Final = {
             manages_processes=True,
             changes=True,
             needs_cluster=True,
+            stays=True,
         ),
         Command(
             "rebalance",
@@ -200,6 +215,7 @@ GROUPS: Final = {
             "deploy.commands.follow",
             talks=True,
             changes=True,
+            stays=True,
         ),
         Command(
             "recover",

@@ -74,6 +74,15 @@ def test_the_help_of_up_does_not_load_the_launcher() -> None:
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 
 
+@pytest.mark.parametrize(
+    ("command", "is_lazy"), [("status", True), ("apply", True), ("backup", True), ("follow", False)]
+)
+def test_only_a_command_that_stays_loads_what_it_does_not_use(command: str, is_lazy: bool) -> None:
+    words = [sys.executable, "-X", "importtime", "-m", "grapevine", command, "--help"]
+    imports = subprocess.run(words, capture_output=True, text=True, check=True).stderr.split()
+    assert ("trio" not in imports) == is_lazy
+
+
 def test_the_launcher_does_not_load_the_commands_of_a_node() -> None:
     """In a small container, they would take half of the room for data."""
     code = "import sys, deploy.commands.plain_screen, deploy.launch.run"
