@@ -26,6 +26,7 @@ from client.topology import Address, BadView, parse_info
 
 DATA_FILES: Final = ("appendonly", "appenddirname", "appendfilename", "dbfilename")
 AT_SIGTERM: Final = "shutdown-on-sigterm"
+ADD_REPLICAS_OR_FORCE: Final = "add replicas (grapevine scale --replicas 1), or accept the loss with --force"
 
 
 class Unsaved(Enum):
@@ -101,12 +102,12 @@ async def refuse_data_loss(
     name: str,
     then: Mapping[str, str] | None = None,
     shutdown: Sequence[str] | None = None,
+    remedy: str = ADD_REPLICAS_OR_FORCE,
 ) -> None:
     """Raises Failed unless the node's data outlives its restart. See `finds_data_again` for the rest."""
     if is_last_copy(view, views) and not await finds_data_again(view.address, then, shutdown):
         raise Failed(
-            f"{name} has no replica that can take over and would not find its data on disk: add replicas"
-            " (grapevine scale --replicas 1), or accept the loss with --force"
+            f"{name} has no replica that can take over and would not find its data on disk: {remedy}"
         )
 
 

@@ -16,7 +16,7 @@ import shlex
 import subprocess
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -32,7 +32,7 @@ from client.resp import ErrorReply
 from client.settings import own_parameters
 from client.topology import Address
 from deploy.local.spawn import describe_exit, last_words
-from deploy.local.stopping import Unsaved, find_unsaved, refuse_data_loss
+from deploy.local.stopping import ADD_REPLICAS_OR_FORCE, Unsaved, find_unsaved, refuse_data_loss
 from deploy.operations.rolling import (
     END_S,
     HEALTHY_S,
@@ -54,6 +54,8 @@ from node.version import numbers_of
 
 if TYPE_CHECKING:
     from deploy.local.report import Reporter
+
+_REMEDY_OF_APPLY: Final = "give it a replica first, or run grapevine config set appendonly yes"
 
 
 async def restart_remote(
@@ -93,13 +95,15 @@ async def restart_remote(
     process_count = len(waiting)
     if only is not None:
         waiting &= set(only)
+    remedy = ADD_REPLICAS_OR_FORCE if then is None else _REMEDY_OF_APPLY
+
     restarted: list[NodeView] = []
     while waiting:
         if stop.is_set():
             reporter.note(f"interrupted: {', '.join(sorted(map(str, waiting)))} have not restarted")
             return 130
         for each in () if force else sorted(waiting - of_apps):
-            await refuse_data_loss(views[each], views.values(), str(each), then, ())
+            await refuse_data_loss(views[each], views.values(), str(each), then, (), remedy)
         order = sorted(waiting - of_apps, key=lambda at: (ORDER.index(views[at].role), at))
         order += sorted(waiting & of_apps)
         if dry_run:
@@ -165,7 +169,7 @@ async def _refuse_last_copy(
     """In an unhealthy cluster, a replica need not be able to take over, and a primary need not have data."""
     linked = (each for each in views.values() if each.role == "replica" and each.link_up)
     able = [each for each in linked if not majority_problem(each.info) and await is_in_sync(each)]
-    await refuse_data_loss(view, able, str(view.address), then, ())
+    await refuse_data_loss(view, able, str(view.address), then, (), _REMEDY_OF_APPLY)
     if view.role == "replica" and view.keys and not is_led(view, views):
         raise Failed(f"{view.address} may have its shard's only copy, so it stays: see grapevine status")
 
