@@ -39,6 +39,12 @@ async def reload_at(address: Address, names: Collection[str]) -> None:
         raise Refused(f"{address}: {reply.text}")
 
 
+async def changed_at(address: Address, names: Collection[str]) -> list[str]:
+    """Those of these parameters that differ from a member's file; none before 0.14. Raises Refused."""
+    reply = await _ask(address, "GRAPEVINE", "CONFIG", "CHANGED", *names)
+    return [each.decode() for each in reply if isinstance(each, bytes)] if isinstance(reply, list) else []
+
+
 def has_settings(view: NodeView | str) -> bool:
     """Whether a member answers, and can take settings from its cluster."""
     return isinstance(view, NodeView) and "grapevine_settings_revision" in view.info

@@ -12,11 +12,11 @@ from client.errors import Failed
 from client.inspection.discovery import BUSY_TIMEOUT_MS
 from client.inspection.node_view import NodeView, Views, ask_each, observe_all
 from client.resp import as_bytes
-from client.settings import check_at, configured_at, own_parameters, values_at
+from client.settings import changed_at, check_at, configured_at, own_parameters, values_at
 from client.topology import Address
 from deploy.apply.cluster_file import ClusterFile
 from deploy.apply.facts import CERTIFICATES, GOSSIP_KEYS, Change, Host, Unit, UserChange
-from deploy.apply.parameter_drift import can_reload, parameter_changes
+from deploy.apply.parameter_drift import TAKEN_BACK, can_reload, parameter_changes
 from deploy.apply.user_drift import FileUsers, User, user_changes
 from deploy.local.user_edits import users_at
 from deploy.machines.layout import Member
@@ -110,6 +110,8 @@ class Comparison:
         ]
         if not unit.is_stale:
             await self._check(view.address, changes)
+            changes += map(Change, await changed_at(view.address, TAKEN_BACK))
+
         keys = keys_of(view)
         changes += self._further_changes(hosts[member.host], view, keys, restarts=unit.is_stale)
         return replace(unit, changes=tuple(changes), keys=keys)

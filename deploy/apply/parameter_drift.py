@@ -13,7 +13,9 @@ from node.config.redis_conf import EVERY_PARAMETER, UNPRINTED
 from node.config.service_parameters import LOCAL_PORT
 
 # The members' login changes as a whole, and a renamed command may be one that a reload needs.
-_BY_RESTART: Final = (MANAGED.keys() - {"zone", "requirepass"}) | {"masteruser", "rename-commands"}
+# So new values need a restart, and a reload only takes back a CONFIG SET.
+TAKEN_BACK: Final = ("masteruser", "masterauth", "rename-commands")
+_BY_RESTART: Final = (MANAGED.keys() - {"zone", "requirepass"}) | set(TAKEN_BACK)
 LIVE: Final = frozenset(each.name for each in EVERY_PARAMETER if each.runtime) - _BY_RESTART
 # A process chooses some of the managed values by itself, or keeps them secret.
 _COMPARED: Final = sorted(LIVE | ({each.name for each in EVERY_PARAMETER} - MANAGED.keys()) | {LOCAL_PORT})

@@ -31,21 +31,25 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         " It creates, changes and upgrades a cluster while clients keep working. You can interrupt and repeat"
         " it. See docs/operate/several-machines.md."
     )
+
     parser.add_argument(
         "cluster_file", type=Path, nargs="?", default=CLUSTER_FILE, metavar="FILE",
         help="the TOML file; the directory of the same name gets the secrets (default: %(default)s)",
     )  # fmt: skip
+
     parser.add_argument("--switch", action="store_true", help="also move the writes from the file's source")
     parser.add_argument("--renew", action="store_true", help="renew the generated certificates and their CA")
     parser.add_argument(
         "--reset", action="store_true", help="undo the settings and ACL commands that override the file"
     )
+
     secrets = parser.add_mutually_exclusive_group()
     secrets.add_argument(
         "--rotate", choices=(PASSWORD, GOSSIP_KEY),
         help="replace the gossip key, or add a new password beside the old one",
     )  # fmt: skip
     secrets.add_argument("--retire-password", action="store_true", help="end the old password of --rotate")
+
     parser.add_argument(
         "--fetch", action="store_true",
         help="only get the file, the directory and the wheel that were last applied, from the hosts",
@@ -64,6 +68,7 @@ def run(options: argparse.Namespace, screen: Screen) -> int:
     changes = (options.switch, options.renew, options.reset, options.rotate, options.retire_password)
     if options.fetch and any(changes):
         raise BadOptions("--fetch changes no host: run it first, and then the rest", 2)
+
     if not path.exists() and not options.json:
         return _convert(path, screen, dry_run=options.dry_run)
     if options.fetch:
@@ -104,12 +109,14 @@ class _Transcript(PlainScreen):
 
 
 def _print_plan(path: Path, wanted: ApplyOptions) -> int:
-    said, plan, exit_status = _Transcript(), Plan(), 1
+    said = _Transcript()
     try:
         with current_copy(path, said, dry_run=True) as (file, hosts):
             dry_run = Apply(file, hosts, wanted, said)
-            exit_status, plan = dry_run.run(), dry_run.proposed
+            exit_status = dry_run.run()
+            plan = dry_run.proposed
     except FAILURES as error:
+        exit_status = 1
         plan = Plan(refusals=str(error).removesuffix("\nnothing was changed").splitlines())
 
     numbered = {f"{number}. {step}" for number, step in enumerate(plan.steps, start=1)}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -51,6 +51,8 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         CONFIG SET for this process alone, also if it is a proxy.
     RELOAD name ...
         this process takes these parameters from its file, as a restart would.
+    CHANGED name ...
+        those of these parameters that differ from this process's file. It serves for secrets too.
     USED pattern ...
         CONFIG GET for this process, also if it is a proxy.
     CONFIGURED name ...
@@ -73,18 +75,10 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     """
     word, rest = args[2].lower(), args[3:]
     if word in (b"set", b"local", b"reset", b"reload") and rest:
-        _admit(session, "config|set", rest)
-        if not session.may_block:
-            raise CommandError("ERR GRAPEVINE CONFIG cannot change parameters in a script or a transaction")
-        if word in (b"local", b"reload"):
-            return change(session, args[1:]) if word == b"local" else _reload(session, rest)
-        if _is_stand_alone(session):
-            _admit(session, "config|rewrite", [])
-            return keep_change(session, pairs_of(rest) if word == b"set" else _resets(rest))
-        settings = _settings(session)
-        if word == b"set":
-            return _start(session, partial(settings.set, pairs_of(rest)))
-        return _start(session, partial(settings.reset, list(map(shown, rest))))
+        return _change_parameters(session, args)
+    if word == b"changed" and rest:
+        _admit(session, "config|set", rest)  # who may only read must not learn about secrets
+        return [name.encode() for name in _with_file(session, process_of(session).config.changed, rest)]
     if word == b"write" and rest:
         return _write(session, rest)
     if word == b"get" and not rest:
@@ -110,18 +104,42 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
 
 
+def _change_parameters(session: Session, args: list[bytes]) -> Reply:
+    word, rest = args[2].lower(), args[3:]
+    _admit(session, "config|set", rest)
+    if not session.may_block:
+        raise CommandError("ERR GRAPEVINE CONFIG cannot change parameters in a script or a transaction")
+
+    if word in (b"local", b"reload"):
+        return change(session, args[1:]) if word == b"local" else _reload(session, rest)
+    if _is_stand_alone(session):
+        _admit(session, "config|rewrite", [])
+        return keep_change(session, pairs_of(rest) if word == b"set" else _resets(rest))
+
+    settings = _settings(session)
+    if word == b"set":
+        return _start(session, partial(settings.set, pairs_of(rest)))
+    return _start(session, partial(settings.reset, list(map(shown, rest))))
+
+
 def _reload(session: Session, names: list[bytes]) -> Reply:
+    _with_file(session, process_of(session).config.reload, names)
+    return OK
+
+
+def _with_file[T](
+    session: Session, read: Callable[[Iterable[str], Mapping[str, str]], T], names: list[bytes]
+) -> T:
     if len(names) > len(BY_ANY_NAME):
         raise CommandError("ERR too many parameters")
 
     settings = _settings(session).applied.decided.values()
     try:
-        process_of(session).config.reload(map(shown, names), settings)
+        return read(map(shown, names), settings)
     except SetError as error:
         raise set_error(error) from None
     except ConfigError as error:
         raise CommandError(f"ERR {str(error).partition('\n')[0]}") from None
-    return OK
 
 
 def _write(session: Session, words: list[bytes]) -> Reply:

@@ -495,6 +495,26 @@ class Config:
             ConfigError: the file cannot be used.
             SetError: as `set_many`.
         """
+        own, given = self._own_values(names)
+
+        values = {name: HeldValue(value, "file") for name, value in own.items() if name not in settings}
+        for name in own.keys() & settings.keys():
+            with _refusing(name):
+                value = HeldValue(BY_ANY_NAME[name].kind.parse(settings[name], own[name]), "cluster")
+            if value != self.held(name):
+                values[name] = value
+
+        self.hold(values)
+        self._in_file |= {name: value for name, value in own.items() if name in settings}
+        self.given |= given
+
+    def changed(self, names: Iterable[str], settings: Mapping[str, str]) -> list[str]:
+        """Those of these parameters that have neither their file's value nor a setting. See `reload`."""
+        own, _ = self._own_values(names)
+        return [name for name, value in own.items() if name not in settings and value != self._values[name]]
+
+    def _own_values(self, names: Iterable[str]) -> tuple[dict[str, Value], set[str]]:
+        """What a restart would give these parameters without the cluster, and which of them the file has."""
         problems: dict[str, str] = {}
         reader = self._reread(self._read_file().lines, problems)
         if problems:
@@ -511,17 +531,7 @@ class Config:
             own[name] = (
                 self.from_cluster(name, None).value if name in self.on_command_line else reader._values[name]
             )
-
-        values = {name: HeldValue(value, "file") for name, value in own.items() if name not in settings}
-        for name in own.keys() & settings.keys():
-            with _refusing(name):
-                value = HeldValue(BY_ANY_NAME[name].kind.parse(settings[name], own[name]), "cluster")
-            if value != self.held(name):
-                values[name] = value
-
-        self.hold(values)
-        self._in_file |= {name: value for name, value in own.items() if name in settings}
-        self.given |= reader.given & own.keys()
+        return own, reader.given & own.keys()
 
     def check(self, values: Mapping[str, HeldValue]) -> None:
         """Runs the checks of `require` on parsed values, by the parameters' main names. Nothing changes.

@@ -154,7 +154,14 @@ def test_it_takes_the_rights_of_config_and_logs_no_secret(cluster: LocalCluster)
     node = cluster.node(cluster.port)
     node.execute_command("ACL", "SETUSER", "viewer", "on", ">v", "+@all", "-config")
     viewer = cluster.node(cluster.port, username="viewer", password="v")
-    for words in (("SET", "hz", "5"), ("LOCAL", "hz", "5"), ("RESET", "hz"), ("RELOAD", "hz"), ("GET",)):
+    for words in (
+        ("SET", "hz", "5"),
+        ("LOCAL", "hz", "5"),
+        ("RESET", "hz"),
+        ("RELOAD", "hz"),
+        ("GET",),
+        ("CHANGED", "hz"),
+    ):
         with pytest.raises(redis.exceptions.NoPermissionError):
             shared(viewer, *words)
     for word in ("local", "set", "reload"):

@@ -79,6 +79,10 @@ def change_live(operator):
     assert operator.cli("grapevine config local slowlog-max-len 7") == "OK"
     assert "1. reload 1 member: slowlog-max-len '7' -> '128'\nstep 1 of 1" in station.run(APPLY)
 
+    # That holds for a value that no member shows, and for one that only a restart may change.
+    assert operator.cli("grapevine config local masterauth other masteruser nobody") == "OK"
+    assert "1. reload 1 member: masterauth; masteruser\nstep 1 of 1" in station.run(APPLY)
+
 
 def ask_before_harm(operator):
     station = operator.station

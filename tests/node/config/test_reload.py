@@ -39,3 +39,14 @@ def test_a_refusal_changes_nothing(config, text, name, error):
     with pytest.raises(error, match=name):
         config.reload(["maxmemory", name], {})
     assert config.integer("maxmemory") == 100
+
+
+def test_it_names_what_differs_from_the_file_but_no_setting(config):
+    names = ["maxmemory", "timeout", "maxclients", "masterauth"]
+    assert config.changed(names, {}) == []
+
+    config.set_many([("masterauth", "typed"), ("maxmemory", "900"), ("timeout", "5")])
+    assert config.changed(names, {"maxmemory": "900"}) == ["masterauth"]
+
+    config.reload(["masterauth"], {})
+    assert config.changed(names, {}) == ["maxmemory"]
