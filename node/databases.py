@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.config.config import StartError
 from node.engine.data.database_layout import DatabaseLayout, Place
-from node.engine.data.survey import count_wholes, whole_average_ttl_ms
+from node.engine.data.survey import count_wholes
 from node.engine.memory.checkpoints import is_halted
 from node.engine.structures.whole_databases import home_of
 from node.kinds.change import KindChange, Stage
@@ -193,15 +193,6 @@ def bytes_by_database(engine: Engine) -> dict[int, int]:
         sizes[0] -= each.bytes
         sizes[number] += each.bytes
     return sizes
-
-
-def prefix_fields(engine: Engine) -> Iterator[tuple[str, object]]:
-    """The section `prefixes` of INFO, from which a proxy tells the whole databases from database 0."""
-    wholes = {} if is_halted() else _wholes(engine)
-    for number, each in wholes.items():
-        average_ttl_ms = whole_average_ttl_ms(engine.keyspace, number, len(wholes)) if each.expires else 0
-        figures = f"keys={each.keys},expires={each.expires},avg_ttl={average_ttl_ms}"
-        yield f"prefix_db{number}", f"{figures},subexpiry={each.expiring_hashes}"
 
 
 def database_fields(engine: Engine) -> Iterator[tuple[str, object]]:

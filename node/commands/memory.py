@@ -13,13 +13,14 @@ from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.help import help_row
 from node.context import ProcessContext, process_of
 from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.memory.resident import resident_bytes
 from node.engine.reports.info_sections import memory_account
 from node.engine.requests.info_lines import human, ratio
 from node.engine.requests.reply import OK, CommandError, Reply, Verbatim
+from node.engine.requests.steps import at_once
 from node.engine.scripts.scripts import scripts_in
 from node.memory.compression import trial_steps
-from node.monitoring.info import budget_fields
-from node.recorders.meter import resident_bytes
+from node.monitoring.info import collect
 
 if TYPE_CHECKING:
     from node.engine.requests.session import Session
@@ -80,9 +81,9 @@ def compression(session: Session, args: list[bytes]) -> Reply:
 
 def _accounts(node: ProcessContext) -> dict[str, int]:
     return {
-        name.removeprefix("mem_account_"): size
-        for name, size in budget_fields(node)
-        if name.startswith("mem_account_") and isinstance(size, int)
+        name.removeprefix("mem_account_"): int(str(size))
+        for name, size in at_once(collect(node, {"memory"}))["memory"]
+        if name.startswith("mem_account_")
     }
 
 

@@ -66,8 +66,8 @@ _DEBUG_HELP: Final = (
 
 def info(session: Session, args: list[bytes]) -> Reply:
     choice = choose(args[1:])
-    if choice.rows:  # clients ask for these on each new connection, and steps cost as much as a section
-        return Verbatim(b"txt", info_for(session, sections_text(process_of(session), choice.rows)))
+    if choice.is_quick and choice.sections:  # clients ask on each new connection, and steps cost much
+        return Verbatim(b"txt", info_for(session, sections_text(process_of(session), choice.sections)))
     return report(session, _info_steps(session, args))
 
 

@@ -9,6 +9,7 @@ from node.memory.budget import Usage
 from node.snapshots.paced_snapshot import open_snapshots
 
 if TYPE_CHECKING:
+    from node.engine.requests.engine import Engine
     from node.engine.sockets.pump import Pump
 
 
@@ -17,7 +18,12 @@ def measure(pump: Pump, resident_bytes: int, outside_bytes: int = 0) -> Usage:
 
     Allocated memory counts before its pages are touched, so the sum can exceed `resident_bytes`.
     """
-    set_aside_bytes = 0
-    for snapshot in open_snapshots(pump.engine):
-        set_aside_bytes += snapshot.waiting_bytes
-    return Usage._make((*budget_accounts(pump, resident_bytes, set_aside_bytes), outside_bytes))
+    return Usage._make((*budget_accounts(pump, resident_bytes, set_aside_bytes(pump.engine)), outside_bytes))
+
+
+def set_aside_bytes(engine: Engine) -> int:
+    """What running snapshots hold outside the keyspace's heap."""
+    total = 0
+    for snapshot in open_snapshots(engine):
+        total += snapshot.waiting_bytes
+    return total

@@ -1,8 +1,8 @@
 """The INFO reply. It uses Redis's sections and field names, so that existing monitoring can read it.
 
 All values are true. For a mechanism that Grapevine lacks, such as forks, a field has the value of a Redis
-that never used it. A field that is not measured is left out. The sections of counters and sizes are
-compiled (node/engine/reports/info_sections.pyx).
+that never used it. A field that is not measured is left out. This module lists the sections and chooses
+among them. Compiled code writes them (node/engine/reports/info_sections.pyx).
 
 Reads /proc and resource usage, so it is a shell: nothing in the cores depends on it.
 """
@@ -11,40 +11,34 @@ from __future__ import annotations
 
 import platform
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Iterator, Sequence, Set
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from client.resp import as_bytes
 from client.user_figures import user_fields
-from node.databases import database_fields, prefix_fields
-from node.engine.data.survey import average_ttl_ms, count_keys
-from node.engine.memory.checkpoints import is_write_halted, with_checkpoints
-from node.engine.reports.info_sections import (
-    clients_lines,
-    cpu_lines,
-    memory_lines,
-    server_lines,
-    stats_lines,
-)
+from node.databases import database_fields
+from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.reports import info_sections as compiled
 from node.engine.requests.info_lines import (
     Lines,
-    commandstats_lines,
+    Section,
     finished,
-    latency_line,
+    lines_by_section,
     sections_text,
     split_lines,
+    text_of,
+    write_latencies,
 )
 from node.engine.requests.steps import Steps, at_once
 from node.engine.structures.module_types import MODULES
 from node.memory import compression
 from node.memory.budget import Usage
-from node.memory.usage import measure
+from node.memory.usage import set_aside_bytes
 from node.monitoring.hit_ratio import node_fields
 from node.monitoring.user_figures import figures_by_user
 from node.namespaces.statistics import namespace_fields
-from node.recorders.meter import resident_bytes
 from node.search_hooks import search_info
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION, VALKEY_VERSION
 
@@ -52,10 +46,7 @@ if TYPE_CHECKING:
     from node.config.config import Config
     from node.context import ProcessContext
 
-type Fields = Iterator[tuple[str, object]]
-type Section = bytes | Iterable[tuple[str, object]]  # finished lines, or fields
-type _Source = Callable[[ProcessContext], Section]
-type _Row = tuple[str, _Source, bool]  # with the title, and whether it is optional
+type _Sections = tuple[Section[ProcessContext], ...]
 
 LOCAL: Final = "local"  # as an argument of INFO: a proxy leaves out the primaries' figures
 _ACCOUNT_FIELDS: Final = tuple(f"mem_account_{name}" for name in Usage._fields)
@@ -79,11 +70,13 @@ class Choice(NamedTuple):
 
     Attributes:
         names: also LOCAL, if it was among the arguments.
-        rows: those of the sections, in the order of INFO; None if they are too many or too long for one step.
+        sections: in the order of INFO.
+        is_quick: they are few and short enough for one step.
     """
 
     names: frozenset[str]
-    rows: tuple[_Row, ...] | None
+    sections: _Sections
+    is_quick: bool
 
 
 def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
@@ -94,14 +87,14 @@ def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
 
 def render_in_steps(node: ProcessContext, choice: Choice) -> Steps[bytes]:
     """The same for a Choice."""
-    if choice.rows is not None:
-        return sections_text(node, choice.rows)
-    return format_sections((yield from collect_lines(node, choice.names)))
+    if choice.is_quick:
+        return sections_text(node, choice.sections)
+    return format_sections((yield from lines_by_section(node, choice.sections)))
 
 
 def choose(words: Sequence[bytes]) -> Choice:
     """Reads the arguments of INFO."""
-    if len(words) < len(_TITLES) and sum(map(len, words)) <= _REMEMBERED_BYTES_MAX:
+    if len(words) < len(_SECTIONS) and sum(map(len, words)) <= _REMEMBERED_BYTES_MAX:
         return _remembered_choice(*words)
 
     # A long word names no section. It is cut and not left out, because no words at all mean the default.
@@ -109,12 +102,13 @@ def choose(words: Sequence[bytes]) -> Choice:
 
 
 def _choice(*words: bytes) -> Choice:
-    names = section_names([word.decode("latin-1") for word in words]) & {*_TITLES, LOCAL}
-    if not names <= _QUICK:
-        return Choice(frozenset(names), None)
+    names = frozenset(section_names([word.decode("latin-1") for word in words]) & {*_SECTIONS, LOCAL})
+    return Choice(names, _sections_named(names), names <= _QUICK)
 
-    rows = [(title, _SOURCES[name], name in _OPTIONAL) for name, title in _TITLES.items() if name in names]
-    return Choice(frozenset(names), tuple(rows))
+
+@lru_cache(maxsize=64)
+def _sections_named(names: frozenset[str]) -> _Sections:
+    return tuple(section for name, section in _SECTIONS.items() if name in names)
 
 
 _remembered_choice: Final = lru_cache(maxsize=64)(_choice)
@@ -131,24 +125,13 @@ def section_names(wanted: Sequence[str]) -> set[str]:
     if "default" in names or names <= {LOCAL}:
         names |= _DEFAULT
     if names & {"all", "everything"}:
-        names |= _TITLES.keys()
+        names |= _SECTIONS.keys()
     return names
 
 
 def collect_lines(node: ProcessContext, names: Set[str]) -> Steps[dict[str, bytes]]:
-    """The lines of these sections, in the order of INFO. Those _AT_THE_REQUEST show the same moment."""
-    ready = {name: finished(_SOURCES[name](node)) for name in _AT_THE_REQUEST if name in names}
-
-    sections = {}
-    for name in filter(names.__contains__, _TITLES):
-        if name in ready:
-            sections[name] = ready[name]
-        elif name in _IN_STEPS:
-            sections[name] = finished((yield from _IN_STEPS[name](node)))
-        else:
-            yield
-            sections[name] = finished(_SOURCES[name](node))
-    return sections
+    """The lines of these sections, in the order of INFO."""
+    return lines_by_section(node, _sections_named(frozenset(names)))
 
 
 def collect(node: ProcessContext, names: Set[str]) -> Steps[dict[str, list[tuple[str, object]]]]:
@@ -160,18 +143,15 @@ def collect(node: ProcessContext, names: Set[str]) -> Steps[dict[str, list[tuple
     return sections
 
 
-def format_sections(sections: Mapping[str, Section]) -> bytes:
-    """The text of INFO for these sections."""
-    lines = Lines()
-    for name, fields in sections.items():
-        lines.add_section(_TITLES[name], fields, name in _OPTIONAL)
-    return bytes(lines)
+def format_sections(sections: dict[str, bytes]) -> bytes:
+    """The text of INFO for the lines of these sections."""
+    return text_of(sections, _SECTIONS)
 
 
-def _server(node: ProcessContext) -> bytes:
+def _server(node: ProcessContext, lines: Lines) -> None:
     config = node.config
     config_file = "" if config.file is None else str(_real_path(config.file))
-    return server_lines(node, config.rendered(_settled_lines), config_file)
+    compiled.write_server(node, lines, config.rendered(_settled_lines), config_file)
 
 
 def _real_path(file: Path) -> Path:
@@ -202,56 +182,15 @@ def _settled_lines(config: Config) -> tuple[bytes, ...]:
     )
 
 
-def _listeners(config: Config) -> Fields:
+def _listeners(config: Config) -> Iterator[tuple[str, object]]:
     binds = ",bind=".join(["", *config.text("bind").split()])
     for number, kind, parameter in ((0, "tcp", "port"), (2, "tls", "tls-port")):  # Redis's numbers
         if port := config.integer(parameter):
             yield f"listener{number}", f"name={kind}{binds},port={port}"
 
 
-def _memory(node: ProcessContext) -> bytes:
-    resident = resident_bytes()
-    return memory_lines(node, resident, budget_fields(node, resident))
-
-
-def budget_fields(node: ProcessContext, resident: int | None = None) -> list[tuple[str, object]]:
-    """The memory budget: its accounts as `mem_account_*`, its limits, and the counts of its steps."""
-    usage = measure(node.pump, resident or resident_bytes())
-    keeper = node.info_sections.get("memory")  # only the keeper measures the last account, `outside`
-    return [
-        ("maxmemory_clients", node.pump.clients_limit_bytes),
-        *zip(_ACCOUNT_FIELDS, usage if keeper is None else usage[:-1], strict=False),
-        *(() if keeper is None else keeper()),
-    ]
-
-
-def _persistence(node: ProcessContext) -> Iterable[tuple[str, object]]:
-    section = node.info_sections.get("persistence")
-    return [("loading", node.engine.loading)] if section is None else section()
-
-
-def _replication(node: ProcessContext) -> Section:
-    section = node.info_sections.get("replication")
-    if section is None:
-        return _without_replication(node)
-    if node.is_replica:
-        return [*section(), ("slave_priority", node.config.integer("replica-priority"))]
-    return section()
-
-
-def _without_replication(node: ProcessContext) -> Fields:
-    effects = node.engine.effects
-    yield "role", "master"
-    yield "connected_slaves", 0
-    yield "master_failover_state", "no-failover"
-    yield "master_replid", node.run_id
-    yield "master_replid2", "0" * 40
-    yield "master_repl_offset", effects.offset
-    yield "second_repl_offset", -1
-    yield "repl_backlog_active", effects.active
-    yield "repl_backlog_size", node.config.integer("repl-backlog-size")
-    yield "repl_backlog_first_byte_offset", effects.start
-    yield "repl_backlog_histlen", effects.offset - effects.start
+def _memory(node: ProcessContext, lines: Lines) -> None:
+    compiled.write_memory(node, lines, set_aside_bytes(node.engine), _ACCOUNT_FIELDS)
 
 
 _MODULES: Final = finished(
@@ -260,96 +199,55 @@ _MODULES: Final = finished(
 )
 
 
-def _commandstats(node: ProcessContext) -> bytes:
-    return commandstats_lines(node.engine.registry.used(), node.engine.ticks_per_us)
-
-
-def _latencystats(node: ProcessContext) -> Steps[Section]:
+def _latencystats(node: ProcessContext, lines: Lines) -> Steps[None]:
     if not node.config.flag("latency-tracking"):
-        return b""
+        return
     percents = node.config.text("latency-tracking-info-percentiles").split()
 
-    lines = []
     for command in node.engine.registry.used():
-        lines.append(latency_line(command, percents, node.engine.ticks_per_us))
+        write_latencies(lines, command, percents, node.engine.ticks_per_us)
         yield
-    return b"".join(lines)
 
 
-def _users(node: ProcessContext) -> Steps[Section]:
-    fields = []
+def _users(node: ProcessContext, lines: Lines) -> Steps[None]:
     for name, figures in sorted((yield from figures_by_user(node)).items()):
-        fields += user_fields({name: figures})
+        lines.add(user_fields({name: figures}))
         yield
-    return fields
 
 
-def _errorstats(node: ProcessContext) -> Fields:
-    for code, count in sorted(node.engine.errors_by_code.items()):
-        yield f"errorstat_{code.decode('ascii', 'backslashreplace')}", f"count={count}"
-
-
-def _cluster(node: ProcessContext) -> Section:
-    return [("cluster_enabled", node.engine.cluster), *node.info_sections.get("cluster", tuple)()]
-
-
-def _hitratio(node: ProcessContext) -> Fields:
+def _hitratio(node: ProcessContext, lines: Lines) -> None:
     forecast = node.engine.keyspace.forecast
-    yield from node_fields(None if forecast is None else forecast.report()).items()
+    lines.add(node_fields(None if forecast is None else forecast.report()).items())
 
 
-def _keyspace(node: ProcessContext) -> Fields:
-    counts = node.meter.key_counts if is_write_halted() else count_keys(node.engine.keyspace)
-    for number, (keys, expires, hashes) in counts.items():
-        average_ms = average_ttl_ms(node.engine.keyspace, number)
-        yield f"db{number}", f"keys={keys},expires={expires},avg_ttl={average_ms},subexpiry={hashes}"
-
-
-_ORDER: Final = """
-    Server Clients Memory Tiering Compression Persistence Stats Replication CPU Modules Commandstats
-    Errorstats Latencystats Cluster Search Namespaces Users Hitratio Prefixes Databases Replicacalls Keyspace
-"""
-_TITLES: Final = {title.lower(): title for title in _ORDER.split()}
-_SOURCES: Final[dict[str, _Source]] = {
-    "server": _server,
-    "clients": clients_lines,
-    "memory": _memory,
-    "tiering": lambda node: node.info_sections.get("tiering", tuple)(),
-    "compression": lambda node: compression.info_fields(node.engine),
-    "persistence": _persistence,
-    "stats": stats_lines,
-    "replication": _replication,
-    "cpu": cpu_lines,
-    "modules": lambda _: _MODULES,
-    "commandstats": _commandstats,
-    "errorstats": _errorstats,
-    "cluster": _cluster,
-    "search": lambda node: search_info(node.engine),
-    "namespaces": lambda node: namespace_fields(node.engine),
-    "hitratio": _hitratio,
-    "prefixes": lambda node: prefix_fields(node.engine),
-    "databases": lambda node: database_fields(node.engine),
-    "replicacalls": lambda node: node.info_sections.get("replicacalls", tuple)(),
-    "keyspace": _keyspace,
-}
-# These grow with the commands or the users.
-_IN_STEPS: Final[dict[str, Callable[[ProcessContext], Steps[Section]]]] = {
-    "latencystats": _latencystats,
-    "users": _users,
-}
-# Redis lacks these sections.
-_FOR_PROXIES: Final = frozenset({"prefixes", "replicacalls"})
-_OPTIONAL: Final = _FOR_PROXIES | {"compression", "search", "namespaces", "users", "databases"}
-# Monitors and tools compare the counters of these with each other.
-_AT_THE_REQUEST: Final = (
-    "clients",
-    "memory",
-    "stats",
-    "replication",
-    "commandstats",
-    "errorstats",
-    "keyspace",
+# Monitors and tools compare the counters of the sections `at_the_request` with each other. Redis lacks the
+# optional ones. Those `in_steps` grow with the commands or the users.
+_IN_ORDER: Final[_Sections] = (
+    Section("Server", _server),
+    Section("Clients", compiled.write_clients, at_the_request=True),
+    Section("Memory", _memory, at_the_request=True),
+    Section("Tiering", compiled.of_part("tiering")),
+    Section("Compression", compiled.of_engine(compression.info_fields), is_optional=True),
+    Section("Persistence", compiled.write_persistence),
+    Section("Stats", compiled.write_stats, at_the_request=True),
+    Section("Replication", compiled.write_replication, at_the_request=True),
+    Section("CPU", compiled.write_cpu),
+    Section("Modules", lambda _, lines: lines.add(_MODULES)),
+    Section("Commandstats", compiled.write_commandstats, at_the_request=True),
+    Section("Errorstats", compiled.write_errorstats, at_the_request=True),
+    Section("Latencystats", _latencystats, in_steps=True),
+    Section("Cluster", compiled.write_cluster),
+    Section("Search", compiled.of_engine(search_info), is_optional=True),
+    Section("Namespaces", compiled.of_engine(namespace_fields), is_optional=True),
+    Section("Users", _users, is_optional=True, in_steps=True),
+    Section("Hitratio", _hitratio),
+    Section("Prefixes", compiled.write_prefixes, is_optional=True),
+    Section("Databases", compiled.of_engine(database_fields), is_optional=True),
+    Section("Replicacalls", compiled.of_part("replicacalls"), is_optional=True),
+    Section("Keyspace", compiled.write_keyspace, at_the_request=True),
 )
-_DEFAULT: Final = frozenset(_TITLES) - {"commandstats", "hitratio", "databases", *_FOR_PROXIES, *_IN_STEPS}
-# Together, these take about one slice.
-_QUICK: Final = _DEFAULT | _FOR_PROXIES | {"commandstats", LOCAL}
+_SECTIONS: Final = {section.name: section for section in _IN_ORDER}
+_FOR_PROXIES: Final = frozenset({"prefixes", "replicacalls"})
+_LONG: Final = frozenset({"latencystats", "users", "hitratio", "databases"})
+_DEFAULT: Final = frozenset(_SECTIONS) - _LONG - _FOR_PROXIES - {"commandstats"}
+_QUICK: Final = frozenset(_SECTIONS) - _LONG | {LOCAL}  # together, these take about one slice

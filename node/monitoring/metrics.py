@@ -18,8 +18,8 @@ from client.settings import ROUTERS_MAY_DIFFER
 from client.topology import parse_fields
 from client.user_figures import parse_users
 from node.cluster.member_node import ClusterNode
+from node.engine.proxy.info_join import client_keyspace
 from node.engine.requests.steps import Steps
-from node.monitoring.client_keyspace import client_keyspace
 from node.monitoring.http import HttpRequest, HttpResponse, Page
 from node.monitoring.info import collect_lines, section_names
 from node.monitoring.info_metrics import add_field
@@ -83,8 +83,7 @@ def _metrics_text(
     info: dict[str, str] = {}
     sections = yield from collect_lines(process, section_names(["everything"]))
     if process.engine.cluster:
-        stored = [sections["keyspace"], sections["prefixes"]]
-        sections["keyspace"] = client_keyspace(stored, process.engine.database_layout)
+        sections["keyspace"] = client_keyspace([sections], process.engine.database_layout)
     for lines in sections.values():
         info |= parse_fields(lines)
         yield

@@ -6,10 +6,11 @@ import os
 import resource
 import sys
 from collections.abc import Callable
-from functools import cache, cached_property
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.engine.data.survey import count_keys
+from node.engine.memory.resident import resident_bytes
 from node.engine.requests.info_lines import total_ticks
 from node.engine.scripts.scripts import scripts_in
 from node.recorders.closed_clients import ClosedClients
@@ -179,17 +180,3 @@ class Meter:
         rates = Rates(*((new - old) / seconds for old, new in zip(first, last, strict=True)))
         turns = last.turns - first.turns
         return rates._replace(turn_us=(last.turn_us - first.turn_us) / turns if turns else 0.0)
-
-
-def resident_bytes() -> int:
-    """Resident memory of this process."""
-    return int(os.pread(_statm(os.getpid()), 256, 0).split()[1]) * _PAGE_BYTES
-
-
-@cache
-def _statm(_pid: int) -> int:
-    """A descriptor that stays open: opening costs more than reading, and clients may use up all descriptors.
-
-    A forked process needs its own.
-    """
-    return os.open("/proc/self/statm", os.O_RDONLY)

@@ -6,9 +6,8 @@ shards are added or a database is spread. Tools still see the cluster (slot_map.
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from client.connection import NO_CLUSTER
 from node.context import process_of
@@ -18,8 +17,6 @@ from router.proxy.slot_map import is_application
 if TYPE_CHECKING:
     from node.command_table import CommandSpec
     from node.engine.requests.session import Session
-
-_OWN_LINE: Final = re.compile(rb"^grapevine_\w+:[^:\n]*\n", re.MULTILINE)
 
 
 def hides_cluster(session: Session) -> bool:
@@ -44,8 +41,3 @@ def unless_hidden(spec: CommandSpec) -> CommandSpec:
         return handler(session, args)
 
     return replace(spec, handler=answer)
-
-
-def stand_alone_info(lines: bytes) -> bytes:
-    """The section `cluster` of INFO. Our own fields stay, unless they have a colon, at which Ray aborts."""
-    return b"cluster_enabled:0\r\n" + b"".join(_OWN_LINE.findall(lines))

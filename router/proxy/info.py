@@ -7,9 +7,7 @@ asked share the next round of questions, and no round waits for the request of a
 
 from __future__ import annotations
 
-import math
-import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence, Set
+from collections.abc import Awaitable, Callable, Iterable, Set
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
@@ -19,17 +17,19 @@ import trio
 from client.resp import encode_command
 from client.topology import parse_fields
 from node.engine.proxy.info_join import (
+    CompressionJoin,
     MemoryJoin,
     SectionJoin,
+    client_keyspace,
+    join_sections,
+    run_id_in,
     sections_of,
     summed_commandstats,
-    summed_cpu,
-    value_in,
+    was_reset,
 )
 from node.engine.requests.info_lines import finished
 from node.engine.requests.steps import Steps
 from node.memory.compression import ratio_text
-from node.monitoring.client_keyspace import client_keyspace
 from node.monitoring.hit_ratio import combine
 from router.proxy.info_rules import ONE_SERVER, rule_of
 from router.proxy.namespaces import summed_info
@@ -59,8 +59,6 @@ PREFIXES: Final = {section: (f"{section}_",) for section in OF_PRIMARIES} | {
     "replication": ("master_failover_state", "master_replid", "second_repl_offset", "repl_backlog_"),
     "stats": ("sync_",),
 }
-
-_REPLICA: Final = re.compile(rb"^slave\d+:(.*,offset=)(-?\d+)(.*)\r$", re.MULTILINE)
 
 
 @lru_cache(maxsize=64)
@@ -105,8 +103,9 @@ class PrimaryReports:
         self._asking: dict[Address, trio.Event] = {}  # set when the request under way has ended
 
         self._joins = {name: SectionJoin(rule_of, added) for name, added in PREFIXES.items()}
-        self._joins |= {"server": SectionJoin(rule_of), "clients": SectionJoin(rule_of)}
+        self._joins |= {name: SectionJoin(rule_of, is_summed=False) for name in ("server", "clients")}
         self._joins["memory"] = MemoryJoin(rule_of)
+        self._joins["compression"] = CompressionJoin(rule_of, PREFIXES["compression"], ratio_text)
 
     # --- asking ---------------------------------------------------------------------------------------
 
@@ -119,8 +118,8 @@ class PrimaryReports:
             self._whole_at_s = {each: at_s for each, at_s in self._whole_at_s.items() if each in self._run_at}
 
         # A primary may fall silent at any time, so the sections that no client asks for must stay recent too.
-        oldest_s = min((self._whole_at_s.get(each, -math.inf) for each in self._owners), default=-math.inf)
-        if trio.current_time() - oldest_s >= WHOLE_REPORT_LASTS_S:
+        has_all = 0 < len(self._owners) == len(self._whole_at_s)
+        if not has_all or trio.current_time() - min(self._whole_at_s.values()) >= WHOLE_REPORT_LASTS_S:
             return names | WHOLE_REPORT
 
         # Counters belong to a process, and `server` names it. Only `stats` shows that they were reset.
@@ -169,24 +168,20 @@ class PrimaryReports:
 
     def take(self, address: Address, names: frozenset[str], reply: bytes) -> None:
         """Keeps a primary's encoded reply to `request_for(names)`. After an error it counts as silent."""
-        sections = sections_of(reply)
-        run = value_in(sections.get("server", b""), b"run_id") or self._run_at.get(address)
-        if run is None or not reply.startswith((b"$", b"=")):
+        sections = sections_of(reply, request_for(names)[1])
+        if sections is None or (run := run_id_in(sections) or self._run_at.get(address)) is None:
             self.silent |= {address}.intersection(self._owners)
             return
 
         report = self._by_run.pop(run, {})
-        if _was_reset(report, sections):
+        if was_reset(report, sections):
             self._forget_counters([report])
-        if names >= WHOLE_REPORT:
+        if names >= WHOLE_REPORT and address in self._owners:
             self._whole_at_s[address] = trio.current_time()
         elif not report:  # the primary has restarted
             self._whole_at_s.pop(address, None)
 
-        for name in request_for(names)[1]:
-            report[name] = sections.get(name, b"")
-
-        self._by_run[run] = report
+        self._by_run[run] = report | sections
         if address in self._owners:
             self._run_at[address] = run
         self.silent.discard(address)
@@ -214,45 +209,27 @@ class PrimaryReports:
         self,
         sections: SectionTexts,
         *,
-        clients: Callable[[], Iterable[tuple[str, int]]],
-        further: dict[str, dict[str, object]],
+        known: dict[str, object],
         layout: DatabaseLayout,
         forwarded: Set[str],
     ) -> Steps[None]:
         """Replaces the router's own figures in `sections`, as info_rules.py says.
 
         Args:
-            clients: returns the fields with the rule `clients`.
-            further: for some sections, fields that replace any others of their names.
+            known: the fields with the rule `clients`, and `loading`.
             layout: the databases as the client sees them.
             forwarded: the commands that primaries execute for the router's clients.
         """
-        runs = dict.fromkeys(self._run_at.values())
-        present = [self._by_run[run] for run in runs]
-        former = [report for run, report in self._by_run.items() if run not in runs]
+        by_run = dict(self._by_run)
+        present = [by_run.pop(run) for run in dict.fromkeys(self._run_at.values())]
+        former = list(by_run.values())
 
-        known: dict[str, object] = dict(ONE_SERVER)
-        if "clients" in sections or "stats" in sections:
-            known.update(clients())
-
-        for name, own in sections.items():
-            if name in self._joins:
-                yield
-                sections[name] = self._joined(name, own, present, former, known, further.get(name, {}))
-
-        # Lettuce and Predis ask for this section alone, and would read from the replicas that it names.
-        if "replication" in sections and len(sections) > 1:
-            sections["replication"] += _replicas(_lines(present, "replication"))
+        yield from join_sections(sections, self._joins, present, former, known | ONE_SERVER)
         if "stats" in sections:
             sections["stats"] += b"grapevine_silent_primaries:%d\r\n" % len(self.silent)
-        if "cpu" in sections:
-            sections["cpu"] = summed_cpu(sections["cpu"], _lines(present + former, "cpu"))
         if "commandstats" in sections:
-            reports = _lines(present + former, "commandstats")
-            of_replicas = b"".join(_lines(present + former, "replicacalls"))
-            sections["commandstats"] = yield from summed_commandstats(
-                sections["commandstats"], reports, of_replicas, forwarded
-            )
+            own = sections["commandstats"]
+            sections["commandstats"] = yield from summed_commandstats(own, present + former, forwarded)
         if "namespaces" in sections and any(_lines(present, "namespaces")):
             yield
             sections["namespaces"] = finished(
@@ -265,29 +242,7 @@ class PrimaryReports:
             sections["hitratio"] = finished(combine(_fields(present + missing, "hitratio")).items())
         if "keyspace" in sections:
             yield
-            sections["keyspace"] = client_keyspace(
-                _lines(present, "keyspace") + _lines(present, "prefixes"), layout
-            )
-
-    def _joined(
-        self,
-        name: str,
-        own: bytes,
-        present: list[SectionTexts],
-        former: list[SectionTexts],
-        known: dict[str, object],
-        further: dict[str, object],
-    ) -> bytes:
-        join = self._joins[name]
-        if name in SUMMED_SECTIONS:
-            join.add_up(_lines(present, name), _lines(former, name))
-        else:
-            join.add_up([], [])
-
-        if name == "compression":
-            sizes = join.total("compression_plain_bytes"), join.total("compression_saved_bytes")
-            known = {"compression_ratio": ratio_text(*sizes)}
-        return join.lines(own, known, further)
+            sections["keyspace"] = client_keyspace(present, layout)
 
 
 def _lines(reports: Iterable[SectionTexts], section: str) -> list[bytes]:
@@ -296,27 +251,3 @@ def _lines(reports: Iterable[SectionTexts], section: str) -> list[bytes]:
 
 def _fields(reports: Iterable[SectionTexts], section: str) -> list[dict[str, str]]:
     return list(map(parse_fields, _lines(reports, section)))
-
-
-def _was_reset(before: SectionTexts, now: SectionTexts) -> bool:
-    """Whether CONFIG RESETSTAT has run between two reports. On two connections, they may swap their order."""
-    if not (before.get("stats") and now.get("stats")):
-        return False
-
-    def has_fallen(section: str, name: bytes) -> bool:
-        return int(value_in(now[section], name) or 0) < int(value_in(before[section], name) or 0)
-
-    return has_fallen("stats", b"total_commands_processed") and not has_fallen("server", b"server_time_usec")
-
-
-def _replicas(reports: Sequence[bytes]) -> bytes:
-    """The replicas of all shards. Monitors subtract an offset from master_repl_offset, which is a sum."""
-    offsets = [int(value_in(report, b"master_repl_offset") or 0) for report in reports]
-    total_offset = sum(offsets)
-
-    lines: list[bytes] = []
-    for report, primary_offset in zip(reports, offsets, strict=True):
-        for head, offset, tail in _REPLICA.findall(report):
-            behind_bytes = primary_offset - int(offset)
-            lines.append(b"slave%d:%b%d%b\r\n" % (len(lines), head, total_offset - behind_bytes, tail))
-    return b"".join(lines)

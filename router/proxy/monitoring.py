@@ -21,8 +21,9 @@ from node.engine.data.database_layout import DatabaseLayout
 from node.engine.proxy.backends import SILENT
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.gathering import Patience
+from node.engine.proxy.info_join import stand_alone_cluster, with_values
 from node.engine.proxy.reply_values import read_values
-from node.engine.requests.info_lines import finished, split_lines
+from node.engine.requests.info_lines import finished
 from node.engine.requests.reply import CONNECTING_MARK, POLL_NAME, CommandError, Reply, Verbatim
 from node.engine.requests.steps import SharedSteps, Steps, at_once, in_slices
 from node.monitoring.info import LOCAL, choose, collect_lines, format_sections
@@ -31,7 +32,7 @@ from router.proxy import info, reports
 from router.proxy.attempts import timed_out
 from router.proxy.client_state import ClientStates
 from router.proxy.gatherers import Gatherer
-from router.proxy.hidden_cluster import hides_cluster, stand_alone_info
+from router.proxy.hidden_cluster import hides_cluster
 from router.proxy.loading import LoadingWatch
 from router.proxy.node_connections import (
     NodeConnections,
@@ -200,44 +201,44 @@ class Monitoring:
 
     def _info_text(self, question: _Question) -> Steps[bytes]:
         """Joins the other members' reports with the router's own figures."""
-        is_local = LOCAL in question.names
         sections = yield from collect_lines(self._router, question.names)
-        further = self._further_fields(question)
+        is_local = LOCAL in question.names
 
-        if is_local:
-            further["replication"] = {"role": "master"}
-            for name in further.keys() & sections.keys():
-                sections[name] = finished((dict(split_lines(sections[name])) | further[name]).items())
-        else:
-            own = {name: sections[name] for name in sections.keys() & OWN_SECTIONS if question.is_redirected}
-            if self._siblings is not None:
-                self._siblings.add_to(sections)
-            yield from self._reports.apply_rules(
-                sections,
-                clients=self._states.figures if self._siblings is None else self._siblings.clients,
-                further=further,
-                layout=question.layout,
-                forwarded=self._forwarded,
-            )
-            self._joined_sections |= sections.keys()
-            sections |= own
-            if "users" in sections:
-                sections["users"] = question.users
+        # A drop-in shows the file of the one server that it stands for.
+        has_server = "server" in sections and (is_local or not question.is_redirected)
+        if has_server and (conf := followed_conf(self._router.config)):
+            name = "config_file" if question.hides_cluster else "grapevine_redis_conf"
+            sections["server"] = with_values(sections["server"], {name: conf.path})
+
+        if not is_local:
+            yield from self._join_sections(sections, question)
+        elif "replication" in sections:
+            sections["replication"] = with_values(sections["replication"], {"role": "master"})
 
         if "cluster" in sections and question.hides_cluster:
-            sections["cluster"] = stand_alone_info(sections["cluster"])
+            sections["cluster"] = stand_alone_cluster(sections["cluster"])
         return format_sections(sections)
 
-    def _further_fields(self, question: _Question) -> dict[str, dict[str, object]]:
-        """What a drop-in shows of the one server that it stands for, by section."""
-        further: dict[str, dict[str, object]] = {}
-        if "server" in question.names and (conf := followed_conf(self._router.config)):
-            further["server"] = {
-                "config_file" if question.hides_cluster else "grapevine_redis_conf": conf.path
-            }
-        if "persistence" in question.names and LOCAL not in question.names:
-            further["persistence"] = {"loading": question.is_loading}
-        return further
+    def _join_sections(self, sections: info.SectionTexts, question: _Question) -> Steps[None]:
+        own = (
+            {name: sections[name] for name in sections.keys() & OWN_SECTIONS}
+            if question.is_redirected
+            else {}
+        )
+        if self._siblings is not None:
+            self._siblings.add_to(sections)
+
+        known: dict[str, object] = {"loading": question.is_loading}
+        if "clients" in sections or "stats" in sections:
+            known.update(self._states.figures() if self._siblings is None else self._siblings.clients())
+        yield from self._reports.apply_rules(
+            sections, known=known, layout=question.layout, forwarded=self._forwarded
+        )
+
+        self._joined_sections.update(sections)
+        sections |= own
+        if "users" in sections:
+            sections["users"] = question.users
 
     async def _report(
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]
@@ -304,7 +305,7 @@ class Monitoring:
     def _gather_info(self, client: Client, words: list[bytes]) -> bool:
         choice = choose(words[1 : 1 + INFO_SECTIONS_MAX])
         names = choice.names
-        if choice.rows is None or LOCAL in names or not names <= self._joined_sections:
+        if not choice.is_quick or LOCAL in names or not names <= self._joined_sections:
             return False
         if "persistence" in names and self.loading.seems_loading():
             return False

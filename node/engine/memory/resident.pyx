@@ -7,10 +7,11 @@ No check runs during any other request either. So whatever can grow by much with
 
 from libc.stdint cimport int64_t
 from libc.stdlib cimport strtoll
-from posix.unistd cimport pread
+from posix.unistd cimport getpid, pread
 
 from node.engine.memory.checkpoints cimport checkpoint_quietly
 
+import os
 import resource
 
 from node.engine.memory.buf import COPIED_BYTES_MAX, set_memory_scarce
@@ -22,6 +23,8 @@ cdef int64_t TIDY_STEP_WORK = 1 << 20  # for the checkpoints; a step takes about
 
 cdef int64_t reviewed_heap_bytes = 0
 cdef int statm = -1
+cdef int own_statm = -1
+cdef int own_statm_pid = 0
 cdef int64_t bytes_max = 0
 cdef int64_t last_bytes = 0
 cdef object keeper = None
@@ -109,6 +112,16 @@ cdef int64_t _resident_bytes(int fd) noexcept:
     text[len_bytes] = 0
     strtoll(text, &second, 10)
     return strtoll(second, NULL, 10) * PAGE_BYTES
+
+
+def resident_bytes():
+    """Resident memory of this process."""
+    global own_statm, own_statm_pid
+    # The descriptor stays open: opening costs more than reading, and clients may use up all descriptors. A forked process needs its own.
+    if own_statm_pid != getpid():
+        own_statm = os.open("/proc/self/statm", os.O_RDONLY)
+        own_statm_pid = getpid()
+    return _resident_bytes(own_statm)
 
 
 def is_above_limit():

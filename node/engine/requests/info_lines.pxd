@@ -1,4 +1,5 @@
 # The text of INFO while it is written. Each method that takes a name adds the line `name:value`.
+# The names are C strings, which lie side by side in memory. Each `str` would cost a cache miss.
 cimport cython
 from libc.stdint cimport int64_t
 
@@ -12,15 +13,18 @@ cdef class Lines:
 
     cdef bytes text(self)
     cdef int put(self, Span piece) except -1  # as it is
-    cdef int count(self, str label, int64_t number) except -1  # these two add a part of a line
-    cdef int word(self, str label, object text) except -1
-    cdef int number(self, str name, int64_t value) except -1
-    cdef int decimal(self, str name, double value, int places=*) except -1
-    cdef int percent(self, str name, double share) except -1
-    cdef int size(self, str name, int64_t size_bytes) except -1  # and the line `name_human`
-    cdef int human(self, str name, int64_t size_bytes) except -1
+    cdef int count(self, const char *label, int64_t number) except -1  # these three add a part of a line
+    cdef int word(self, const char *label, object text) except -1
+    cdef int end_line(self) except -1
+    cdef int number(self, const char *name, int64_t value) except -1
+    cdef int decimal(self, const char *name, double value, int places=*) except -1
+    cdef int percent(self, const char *name, double share) except -1
+    cdef int size(self, const char *name, int64_t size_bytes) except -1  # and the line `name_human`
+    cdef int human(self, const char *name, int64_t size_bytes) except -1
+    cdef int value(self, const char *name, object value) except -1
     cdef int field(self, str name, object value) except -1
     cdef int command(self, str name, int64_t calls, double spent_us, int64_t rejected, int64_t failed) except -1  # of `commandstats`
     cpdef add(self, object fields)
-    cpdef add_section(self, str title, object fields, bint optional)
+
+
 cpdef double ratio(double part, double whole) noexcept

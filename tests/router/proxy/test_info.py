@@ -46,9 +46,7 @@ class Shards:
 
         sections = at_once(collect_lines(self.router, names))
         layout = DatabaseLayout(16, frozenset({0, 1}))
-        at_once(
-            self.reports.apply_rules(sections, clients=tuple, further={}, layout=layout, forwarded={"get"})
-        )
+        at_once(self.reports.apply_rules(sections, known={}, layout=layout, forwarded={"get"}))
         fields = parse_fields(b"".join(sections.values()))
         return {name: int(value) if value.isdecimal() else value for name, value in fields.items()}
 
