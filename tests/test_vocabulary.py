@@ -1,6 +1,5 @@
 """Help texts use the field's words, and none of those that only this project had for the same things."""
 
-import re
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -12,32 +11,10 @@ from node.config.argument_parser import command_parsers
 from node.config.parameters_doc import manual
 from node.monitoring.info_metrics import METRICS
 from tests.support.import_graph import ROOT
+from tests.support.vocabulary import objections
 
-FIELDS_WORDS = {
-    r"(?:a|or|network) cut|cuts and": "network partition",
-    r"plain (?:clients?|ones)": "non-cluster client",
-    r"(?:a|the) switch": "cutover",
-    r"way back": "rollback",
-    r"shapes?": "topology",
-    r"figures?": "metrics",
-    r"room": "headroom or free space",
-    r"mend(?:s|ed)?": "fix",
-    r"alarms?": "alert",
-    r"(?:is|it) whole|whole database": "unsharded",
-    r"(?:is|are|be) spread|spread (?:databases?|ones)": "sharded",
-}
 CHART = "deploy/helm/grapevine"
 FILES = (f"{CHART}/values.yaml", f"{CHART}/templates/NOTES.txt", "deploy/monitoring/alarms.yaml")
-
-
-def objections(text: str) -> list[str]:
-    """Names are exempt: those in backticks, and those of options, parameters and files."""
-    prose = " ".join(re.sub(r"`[^`]*`", "`", text).split())
-    return [
-        f"write {theirs!r} for {found[0]!r} in: {prose[max(0, found.start() - 40) : found.end() + 40]}"
-        for ours, theirs in FIELDS_WORDS.items()
-        for found in re.finditer(rf"(?<![\w/-])(?:{ours})(?![\w-]|\.\w)", prose, re.IGNORECASE)
-    ]
 
 
 def command_line() -> Iterator[str]:

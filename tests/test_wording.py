@@ -1,12 +1,17 @@
-"""No decision depends on the wording of our own messages. Use a type or a code; see client/phrases.py."""
+"""The manual uses the field's words, and no decision depends on the wording of our own messages.
+
+For a decision, use a type or a code; see client/phrases.py.
+"""
 
 import re
+from pathlib import Path
 
 import pytest
 
 from client.phrases import Cause, Phrase
 from node.engine.requests.reply import LEASE_ENDED_MARK
 from tests.support.import_graph import ROOT
+from tests.support.vocabulary import objections
 
 PACKAGES = ("client", "console", "deploy", "foundation", "gossip", "manage", "node", "router")
 WORDS = r"""[bf]?"([^"]*[A-Za-z'] [a-z][^"]*| [a-z]+ )\""""
@@ -26,6 +31,11 @@ FOREIGN = (
     "in progress", "'type' command", "NOPERM User default", "to run the", "without any password configured",
     "max number of clients", "SERVER_ERROR out of memory", "replication", "WAIT cannot be used",
 )  # fmt: skip
+
+MANUAL = sorted((ROOT / "docs").rglob("*.md"))
+ABOUT_CLOUDWATCH = ROOT / "docs/reference/aws-compatibility.md"  # which has alarms, not alerts
+BLOCK_OR_LINK_TARGET = re.compile(r"```.*?```|(?<=\])\([^)]*\)", re.DOTALL)
+KINDS_OF_DATABASE = {"spread": "sharded", "whole": "unsharded"}
 
 
 def decides_by_wording(line: str) -> bool:
@@ -87,3 +97,35 @@ def test_the_code_decides_and_the_words_only_without_one(cause: Cause) -> None:
     assert cause.is_in(f"{cause.words}, as 0.13 sends it")
     assert not cause.is_in(f"{cause.words} [cause=another-one]")
     assert not cause.is_in("ERR something else")
+
+
+def prose_of(page: Path) -> str:
+    return BLOCK_OR_LINK_TARGET.sub("", page.read_text())
+
+
+def test_the_manual_uses_the_fields_words() -> None:
+    found = []
+    for page in MANUAL:
+        prose = prose_of(page)
+        if page == ABOUT_CLOUDWATCH:
+            prose = prose.replace("alarm", "")
+        found += [f"{page}: {each}" for each in objections(prose)]
+
+    assert len(MANUAL) > 90
+    assert found == []
+
+
+@pytest.mark.parametrize(("command", "meaning"), KINDS_OF_DATABASE.items())
+def test_a_page_that_names_a_kind_of_database_says_what_it_means(command: str, meaning: str) -> None:
+    naming = [page for page in MANUAL if re.search(rf"`{command}`|database {command}\b", page.read_text())]
+
+    assert naming
+    assert [page for page in naming if not re.search(rf"\b{meaning}\b", page.read_text())] == []
+
+
+def test_only_the_gossip_key_seals_in_the_manual() -> None:
+    lines = (line for page in MANUAL for line in re.sub(r"`[^`]*`", "", prose_of(page)).splitlines())
+    sealing = [line for line in lines if re.search(r"\bseal", line, re.IGNORECASE)]
+
+    assert sealing
+    assert [line for line in sealing if "gossip key" not in line] == []
