@@ -1,6 +1,6 @@
 """The manual uses the field's words, and no decision depends on the wording of our own messages.
 
-For a decision, use a type or a code; see client/phrases.py.
+For a decision, use a type or a code; see node/engine/requests/phrases.py.
 """
 
 import re
@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from client.phrases import Cause, Phrase
-from node.engine.requests.reply import LEASE_ENDED_MARK
+from node.engine.requests.phrases import Cause, ErrorCause, Phrase
 from tests.support.import_graph import ROOT
 from tests.support.vocabulary import objections
 
@@ -29,7 +28,9 @@ DECISIONS = [
 FOREIGN = (
     "unknown command", "unknown subcommand", "Unknown node", "Unknown option", "syntax error", "wrong number",
     "in progress", "'type' command", "NOPERM User default", "to run the", "without any password configured",
-    "max number of clients", "SERVER_ERROR out of memory", "replication", "WAIT cannot be used",
+    "max number of clients", "SERVER_ERROR out of memory", "replication", "cannot be used with replica",
+    "Cursor not found", "Index with name", "No samples available", "No such client", "Existing key has wrong",
+    "Script attempted to access",
 )  # fmt: skip
 
 MANUAL = sorted((ROOT / "docs").rglob("*.md"))
@@ -58,6 +59,27 @@ def test_nothing_is_decided_by_our_own_wording() -> None:
     assert [f"{file}: {line.strip()}" for file, line in lines if decides_by_wording(line)] == []
 
 
+def compared_errors(source: str) -> list[tuple[str, str]]:
+    """The names and the words of its constants that have an error's text, and that it compares with."""
+    constants = re.findall(r"^(?:cdef \w+ )?([A-Z_]+)(?:: Final)? = (\([^)]*\)|.*)", source, re.MULTILINE)
+    compared = " ".join(re.findall(r"(?:swith\(|begins\(|[=!]= | in )(\([\w., ]+|[\w.]+(?:, \w+)?)", source))
+    return [
+        (name, words)
+        for name, value in constants
+        for words in re.findall(WORDS, value.partition("  # ")[0])
+        if re.search(rf"\b{name}\b", compared) and re.match(r"-?[A-Z]{3,} |-", words)
+    ]
+
+
+def test_the_proxy_compares_no_reply_with_a_constant_of_our_own_words() -> None:
+    routers = "".join(file.read_text() for file in ROOT.glob("router/**/*.py"))
+    sources = [routers, *(file.read_text() for file in ROOT.glob("node/engine/proxy/*.pyx"))]
+    texts = [each for source in sources for each in compared_errors(source)]
+
+    assert len(texts) > 5
+    assert [(name, words) for name, words in texts if not any(each in words for each in FOREIGN)] == []
+
+
 @pytest.mark.parametrize(
     "line",
     [
@@ -75,12 +97,12 @@ def test_each_form_of_such_a_decision_is_found(line: str) -> None:
 
 
 def test_the_phrases_stay_as_released_members_have_them() -> None:
-    assert LEASE_ENDED_MARK == b"CLUSTERDOWN The primary's lease has ended"
-    assert list(Phrase) == [
-        "has keys",
-        "READONLY This cluster",
-        "ERR this key name is reserved",
-        "is unknown",
+    assert list(Phrase) == ["has keys", "ERR this key name is reserved", "is unknown"]
+    assert [each.words for each in ErrorCause if each.words] == [
+        b"CLUSTERDOWN The primary's lease has ended",
+        b"DENIED Your address ",
+        b"TRYAGAIN not answered: ",
+        b"READONLY This cluster ",
     ]
     assert {each.code: each.words for each in Cause} == {
         "another-backup": "another backup is under way here",
@@ -97,6 +119,20 @@ def test_the_code_decides_and_the_words_only_without_one(cause: Cause) -> None:
     assert cause.is_in(f"{cause.words}, as 0.13 sends it")
     assert not cause.is_in(f"{cause.words} [cause=another-one]")
     assert not cause.is_in("ERR something else")
+
+
+@pytest.mark.parametrize("cause", ErrorCause)
+def test_an_error_has_the_cause_that_its_first_word_and_its_last_code_name(cause: ErrorCause) -> None:
+    reply = cause.encoded(b"for example")
+    first_word = reply.split()[0]
+
+    assert [each for each in ErrorCause if each.explains(reply)] == [cause]
+    assert reply.startswith(cause.words, 1)  # 0.13 reads it so
+    assert cause.explains(b"%b in a later release's words%b\r\n" % (first_word, cause.mark))
+    assert cause.explains(reply.replace(cause.mark, b"")) == bool(cause.words)  # as 0.13 sends it
+    assert not cause.explains(reply.replace(cause.mark, b" [cause=another-one]"))
+    assert not cause.explains(b"%b unknown name '%b'\r\n" % (first_word, cause.mark))
+    assert not cause.explains(b"+" + reply[1:])
 
 
 def prose_of(page: Path) -> str:

@@ -22,7 +22,6 @@ from client.inspection.cluster_view import ClusterView
 from client.inspection.databases import layout_of
 from client.inspection.discovery import first_answering, members_at
 from client.inspection.node_view import NodeView
-from client.phrases import Cause
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from deploy.operations.kind_plan import KindPlan, ShardFacts
@@ -31,6 +30,7 @@ from node.backups.primaries import TRY_AGAIN, first_failure
 from node.cluster.time_limits import FREEZE_S
 from node.databases import SETTING
 from node.engine.data.database_layout import Place
+from node.engine.requests.phrases import Cause
 from node.kinds.change import KindChange, Stage, Step
 
 ATTEMPTS_MAX: Final = 3

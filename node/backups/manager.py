@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from client.phrases import Cause
 from foundation.slots import SLOT_COUNT
 from node.backups.backup_commands import BackupCommands
 from node.backups.cluster_state import ClusterState
@@ -31,6 +30,7 @@ from node.engine.data.keyspace import Keyspace
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.engine import Engine
+from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply
 from node.engine.requests.session import Session
 from node.engine.scripts.functions import library_codes

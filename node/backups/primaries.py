@@ -15,12 +15,12 @@ import trio
 
 from client.connection import TIMEOUT_MS, Connection, ConnectionLost, NotConnected
 from client.errors import Failed, NotYet, Occupied
-from client.phrases import Cause
 from client.resp import ErrorReply, Reply
 from client.topology import Address
 from foundation.slots import SLOT_COUNT
 from node.backups.manifest import Manifest, Ranges, ShardFile, parse_slots, write_slots
 from node.backups.strays import judge_strays
+from node.engine.requests.phrases import Cause
 
 TRY_AGAIN: Final = frozenset({"TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN"})
 

@@ -33,6 +33,7 @@ from node.cluster.in_sync import Copy, InSync, Standing
 from node.cluster.time_limits import absent_copy_ms
 from node.config.config import Config
 from node.engine.requests.engine import Engine
+from node.engine.requests.phrases import unconfirmed_read
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
 from node.replication.source import SyncStage
@@ -430,7 +431,7 @@ class Durability:
         ended = self._engine.gate.end_held(
             self._pump.sessions.values(),
             f"UNKNOWN applied here, and whether it stays is unknown: {why}".encode(),
-            f"TRYAGAIN not answered: what was read is not confirmed by the other copies: {why}".encode(),
+            unconfirmed_read(why),
         )
         if ended:
             log.warning("%d replies ended without an acknowledgement: %s", ended, why)

@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from client.phrases import Cause
 from gossip.register import ChangeRefused
 from gossip.topology import Topology
 from node.cluster.member_node import ClusterNode
 from node.cluster.settings import ClusterSettings
+from node.engine.requests.phrases import Cause
 
 
 @dataclass(frozen=True, slots=True)

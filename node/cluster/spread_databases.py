@@ -20,12 +20,12 @@ import trio
 
 from client.call import connect
 from client.connection import NoAnswer
-from client.phrases import Cause, Phrase
 from gossip.settings_register import CHANGING_ROW, Settings
 from node.cluster.time_limits import CHECK_MS
 from node.config.config import SetError
 from node.databases import SETTING, layout_of, memcached_conflict, used_places
 from node.engine.data.database_layout import DatabaseLayout, Place
+from node.engine.requests.phrases import Cause, Phrase
 from node.network.endpoints import member_address
 
 if TYPE_CHECKING:

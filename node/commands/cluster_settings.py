@@ -8,7 +8,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from client.login import MEMBER_USER
-from client.phrases import Cause
 from client.resp import as_bytes
 from node.acl.rules import RuleError
 from node.cluster.gossip_keys import SEALING_STEPS, take_sealing_step
@@ -22,6 +21,7 @@ from node.config.redis_conf import BY_ANY_NAME
 from node.context import node_of, process_of
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.requests.authorization import forbids_like
+from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.lifecycle.launcher_link import LauncherLink
 from node.network.member_requests import member_login

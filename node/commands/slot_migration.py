@@ -9,7 +9,6 @@ import secrets
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from client.phrases import Cause
 from foundation.slots import SLOT_COUNT
 from node.cluster.replies import is_hidden, leads
 from node.command_table import command
@@ -19,6 +18,7 @@ from node.context import node_of
 from node.engine.commands.keys import propagate_deletions
 from node.engine.data.hidden_databases import SERVED
 from node.engine.memory.checkpoints import with_checkpoints
+from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.slot_databases import shift_slots, slot_size, used_databases
 from node.slots.inherited_marks import imports_slot

@@ -10,10 +10,10 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from client.phrases import Cause
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
 from node.engine.requests.call import SessionKind
+from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import CommandError
 from node.follow.frames import FRAME_BYTES, FrameWriter
 from node.namespaces.manager import resend_namespaces

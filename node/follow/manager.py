@@ -9,8 +9,8 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from client.follow_status import FollowStatus
-from client.phrases import Phrase
 from gossip.follow_setting import FollowSetting
+from node.engine.requests.phrases import ErrorCause
 from node.engine.scripts.functions import library_codes
 from node.follow.feeds import Feeds
 from node.follow.positions import LastCheckpoint
@@ -185,4 +185,4 @@ def _refusal(setting: FollowSetting) -> bytes | None:
     if setting.mode == "none":
         return None
     why = "follows another one" if setting.mode == "following" else "is fenced"
-    return f"{Phrase.WRITES_ELSEWHERE} {why}: write to {setting.writes_to}".encode()
+    return ErrorCause.WRITES_ELSEWHERE.told(f"{why}: write to {setting.writes_to}".encode())

@@ -22,10 +22,10 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
-from client.phrases import Cause
 from gossip.register import ChangeRefused
 from gossip.settings_register import KIND_ROW, Settings
 from node.engine.data.database_layout import Place
+from node.engine.requests.phrases import Cause
 
 
 class Stage(StrEnum):

@@ -36,6 +36,7 @@ from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.rdb_values import SnapshotOverrun
 from node.engine.requests.engine import Engine
+from node.engine.requests.phrases import ErrorCause
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
 from node.replication.manager import ReplicationManager
 from node.replication.sessions import Sessions
@@ -60,7 +61,7 @@ INCREMENTS_MAX: Final = 32  # this many increments trigger a rewrite; each resta
 CATCH_UP_MS: Final = 1
 GAP: Final = "it has a gap, and a rewrite is under way"
 NO_PROMISE: Final = b"UNKNOWN applied here, and not in the log on disk: "
-NO_ANSWER: Final = b"TRYAGAIN not answered: what was read is not in the log on disk: "
+NO_ANSWER: Final = b"what was read is not in the log on disk: "
 
 
 class EffectsWriter(Protocol):
@@ -586,7 +587,9 @@ class AppendLog:
         """Ends the replies that wait for the disk with an error."""
         trouble = self.trouble.encode()
         if self._engine.gate.end_held(
-            self._pump.sessions.values(), NO_PROMISE + trouble, NO_ANSWER + trouble
+            self._pump.sessions.values(),
+            NO_PROMISE + trouble,
+            ErrorCause.UNCONFIRMED.told(NO_ANSWER + trouble),
         ):
             self._pump.interrupt()
 

@@ -18,9 +18,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from client.phrases import Cause
 from node.engine.requests.audited import CompiledHandler, running_client
 from node.engine.requests.authorization import selected_database
+from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import OUTCOME_NOTE, ROUTER_NAME, CommandError, Failure, Reply
 from node.engine.requests.routers import send_audit_notice
 

@@ -19,6 +19,7 @@ from gossip.register import ChangeRefused, NoMajority
 from node.context import node_with
 from node.engine.memory.checkpoints import is_halted
 from node.engine.requests.databases import read_refusal
+from node.engine.requests.phrases import unconfirmed_read
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.engine.requests.steps import Steps
 from node.engine.structures.whole_databases import home_of, prefix_of
@@ -245,7 +246,7 @@ class SearchService:
         """After a step-down, nothing holds the reply until the writes that it shows are confirmed."""
         reply = yield from finish(*results)
         if not self._engine.gate.closed:
-            raise CommandError("TRYAGAIN not answered: what was read is not confirmed by the other copies")
+            raise CommandError(unconfirmed_read())
         return reply
 
     def stats(

@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from typing import Final
 
-from client.phrases import Cause
 from gossip.topology import ShardView
+from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import CommandError
 from node.slot_databases import spread_count
 from node.slots.slot_host import SlotHost

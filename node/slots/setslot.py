@@ -26,9 +26,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from client.phrases import Cause
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, MemberView
+from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import CommandError
 from node.network.member_requests import ask_member
 from node.slot_databases import slot_size

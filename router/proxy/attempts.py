@@ -6,16 +6,14 @@ passed, or until the routes or connections change. It gives up at the timeout (w
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from client.topology import Address, BadView, parse_address
+from node.engine.requests.phrases import ErrorCause
 from router.time_limits import PAUSES_MS
 
 if TYPE_CHECKING:
     from router.proxy.node_connections import NodeConnections
-
-# The cluster follows a source or is fenced, so no other node would take the write.
-WRITES_ELSEWHERE: Final = b"-READONLY This cluster "
 
 
 class Attempts:
@@ -78,7 +76,7 @@ class Attempts:
         was_redirected = self.target is not None
         self.why = why
         self.target = _asked(why)
-        if self.passed_ms >= self._timeout_ms or why.startswith(WRITES_ELSEWHERE):
+        if self.passed_ms >= self._timeout_ms or ErrorCause.WRITES_ELSEWHERE.explains(why):
             return False
 
         is_first_ask = self.target is not None and not was_redirected
@@ -114,7 +112,7 @@ def _asked(reply: bytes) -> Address | None:
 
 def timed_out(slot: int, passed_ms: int, why: bytes = b"") -> bytes:
     """The error for a request that no node served in time."""
-    if why.startswith(WRITES_ELSEWHERE):
+    if ErrorCause.WRITES_ELSEWHERE.explains(why):  # no other node would take the write
         return why
     last = b"" if not why.startswith(b"-") else b"; the last node said: " + why[1:].rstrip()
     return b"-CLUSTERDOWN no node has served slot %d for %d ms%b\r\n" % (slot, passed_ms, last)

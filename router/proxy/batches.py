@@ -18,7 +18,7 @@ from node.commands import find_command
 from node.engine.proxy.batches import DISCARDED, Plan
 from node.engine.requests.databases import name_refusal
 from node.engine.requests.reply import CommandError
-from router.proxy.crossslot import CROSSSLOT, NOT_SPLIT
+from router.proxy.crossslot import CrossSlot
 from router.proxy.split import check_groups, join_of_parts, parts_of
 
 if TYPE_CHECKING:
@@ -88,12 +88,12 @@ class Batches:
         lead = client.lead
         client.lead = None
         if not self._config.flag(SPLITS):
-            raise CommandError(NOT_SPLIT)
+            raise CrossSlot(may_split=True)
 
         plan = new_plan()
         for number, words in enumerate(queued, 1):
             if not plan.add(words):
-                raise CommandError(CROSSSLOT)
+                raise CrossSlot
             if number % COMMANDS_PER_TURN == 0:
                 await trio.lowlevel.checkpoint()
         if refusal := _name_refusal(client, plan):

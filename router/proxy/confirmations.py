@@ -42,7 +42,7 @@ ASK_EPOCH: Final = encode_command("HELLO", "ROUTER", "EPOCH")
 ALL_GROUPS: Final = -1
 MAY_BE_LOST: Final = "a primary has failed, and may have lost this connection's unconfirmed writes"
 UNCOUNTED: Final = b"-CLUSTERDOWN a primary has not counted its copies within router-timeout-ms\r\n"
-NOT_PRIMARY: Final = (
+NOT_PRIMARY: Final = (  # Redis's words, which have no code
     b"-UNBLOCKED ",
     b"-ERR WAIT cannot be used with replica",
     b"-ERR WAITAOF cannot be used with replica",

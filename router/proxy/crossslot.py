@@ -7,17 +7,26 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from client.inspection.crossslot import LOSES_WORK, SPLIT_REMEDY
+from node.engine.requests.reply import CommandError
 from router.hints import Hints
 
 if TYPE_CHECKING:
     from node.engine.data.database_layout import DatabaseLayout
 
-# The proxy adds the remedy, which depends on the client's database.
-CROSSSLOT: Final = b"CROSSSLOT Keys in request don't hash to the same slot"
-NOT_SPLIT: Final = CROSSSLOT + b": a transaction"  # likewise, and it names `router-split-batches` too
+
+class CrossSlot(CommandError):
+    """The proxy adds the remedy to Redis's text, because that depends on the client's database.
+
+    Args:
+        may_split: it is a transaction that `router-split-batches` would let through.
+    """
+
+    def __init__(self, *, may_split: bool = False) -> None:
+        super().__init__(b"CROSSSLOT Keys in request don't hash to the same slot")
+        self.may_split = may_split
 
 
 class _Case(NamedTuple):

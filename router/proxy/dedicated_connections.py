@@ -20,9 +20,9 @@ from node.command_facts import WHILE_WAITING, Timeout
 from node.commands import find_command
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, Backend
 from node.engine.proxy.blocking_commands import block_without_task, receipt_for
-from node.engine.requests.reply import UNBLOCKED, CommandError
+from node.engine.requests.reply import UNBLOCKED
 from router.proxy.attempts import Attempts, timed_out
-from router.proxy.crossslot import CROSSSLOT
+from router.proxy.crossslot import CrossSlot
 from router.proxy.fan_out import all_succeeded, join_of
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait
 from router.proxy.request import Request
@@ -54,11 +54,11 @@ def one_slot(keys: Sequence[bytes], otherwise: int) -> int:
     Args:
         otherwise: the result if there are no keys.
     Raises:
-        CommandError: the keys hash to different slots.
+        CrossSlot: the keys hash to different slots.
     """
     slots = {slot_of(key) for key in keys}
     if len(slots) > 1:
-        raise CommandError(CROSSSLOT)
+        raise CrossSlot
     return slots.pop() if slots else otherwise
 
 

@@ -24,7 +24,8 @@ from node.engine.proxy.gathering import Patience
 from node.engine.proxy.info_join import stand_alone_cluster, with_values
 from node.engine.proxy.reply_values import read_values
 from node.engine.requests.info_lines import finished
-from node.engine.requests.reply import CONNECTING_MARK, POLL_NAME, CommandError, Reply, Verbatim
+from node.engine.requests.phrases import ErrorCause
+from node.engine.requests.reply import POLL_NAME, CommandError, Reply, Verbatim
 from node.engine.requests.steps import SharedSteps, Steps, at_once, in_slices
 from node.monitoring.info import LOCAL, choose, collect_lines, format_sections
 from node.network.endpoints import info_for
@@ -57,12 +58,13 @@ SHORT_REPORTS: Final = frozenset(
     {"total", "latest", "history", "newest_calls", "newest_entries", "denials", "memory_stats"}
 )
 RUN_AT_NODES: Final = frozenset({"exec", "publish", "spublish"})  # besides the data commands
-OUTAGES: Final = (b"-CLUSTERDOWN ", b"-BUSY ", b"-ERR the node ", SILENT)  # the third: silent, or failed
+OUTAGES: Final = (b"-CLUSTERDOWN ", b"-BUSY ", SILENT)
+OUTAGE_CAUSES: Final = (ErrorCause.NODE_SILENT, ErrorCause.NODE_FAILED, ErrorCause.NO_CONNECTION)
 
 
 def _is_outage(reply: bytes) -> bool:
     """Whether this is an error about the node's state, and not about the request or its user."""
-    return reply.startswith(OUTAGES) or (reply.startswith(b"-") and CONNECTING_MARK.encode() in reply)
+    return reply.startswith(OUTAGES) or any(cause.explains(reply) for cause in OUTAGE_CAUSES)
 
 
 class _Question(NamedTuple):

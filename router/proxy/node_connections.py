@@ -39,7 +39,7 @@ from node.network.tcp_health import LOST_RETRANSMISSIONS, tcp_retransmissions
 from router.proxy.attempts import Attempts
 from router.proxy.identity import Identity
 from router.proxy.pacer import Pacer
-from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
+from router.proxy.refusals import NO_DESCRIPTOR, NO_HANDSHAKE, Refusals, is_refusal_at_accept
 from router.proxy.rights import database_refusal, greeting_for
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.spare_connections import REPLACED, SpareConnections
@@ -56,7 +56,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 USERS_LAG_MS: Final = 2_000  # how long after a node the router may learn of a new password
-NOT_ACTING: Final = re.compile(rb"(?i)act.as|'grapevine'")  # in a refusal of GRAPEVINE ACT-AS
+ACT_AS: Final = b"$9\r\nGRAPEVINE\r\n$6\r\nACT-AS\r\n"  # behind the head of that command
+NO_TOUCH: Final = encode_command("CLIENT", "NO-TOUCH", "ON")
 WRONG_LOGIN: Final = (b"-WRONGPASS ", b"-NOAUTH ")
 TOO_LONG: Final = "it did not answer in time"
 NOT_TAKEN: Final = b"CLUSTERDOWN no node has taken the request for %d ms"
@@ -75,11 +76,18 @@ serving: ContextVar[int] = ContextVar("serving", default=0)
 
 
 class LoginRefused(Exception):
-    """A node refused the login or a setup command. `reply` is its encoded error reply."""
+    """A node refused the login or a setup command. Both the error and the command are encoded."""
 
-    def __init__(self, reply: bytes) -> None:
+    def __init__(self, reply: bytes, command: bytes = b"") -> None:
         super().__init__(reply)
         self.reply = reply
+        self.command = command
+
+    @property
+    def forbids_acting(self) -> bool:
+        """Whether the node does not let this router act for a user, also if it asks again."""
+        is_act_as = self.command.partition(b"\r\n")[2].startswith(ACT_AS)
+        return is_act_as and self.reply.startswith((b"-ERR ", b"-NOPERM "))
 
 
 class NotAccepted(LoginRefused):
@@ -491,7 +499,7 @@ class NodeConnections:
             except LoginRefused as error:
                 is_wrong = error.reply.startswith(WRONG_LOGIN)
                 if own.password is None:
-                    may_not_act = is_wrong or NOT_ACTING.search(error.reply)
+                    may_not_act = is_wrong or error.forbids_acting
                     if needed and may_not_act:
                         self.on_login_refused(0 if shared else serving.get())
                     raise
@@ -577,7 +585,7 @@ class NodeConnections:
             raise
 
         # The server must have taken the connection, and be our node.
-        if refusal := next((each for each in replies if each.startswith(AT_ACCEPT)), None):
+        if refusal := next(filter(is_refusal_at_accept, replies), None):
             self._pump.close(backend, "the node refused the connection")
             self._note_refusal(address, refusal[1:-2].decode("latin-1"))
             return None
@@ -587,16 +595,18 @@ class NodeConnections:
 
         # The client can do without NO-TOUCH, if both its user and the members' lack that.
         errors = (
-            each for each in replies[1:-3] if each.startswith(b"-") and b"'client|no-touch'" not in each
+            LoginRefused(reply, command)
+            for command, reply in zip(greeting[1:], replies[1:-3], strict=False)
+            if reply.startswith(b"-") and not (command == NO_TOUCH and reply.startswith(b"-NOPERM "))
         )
-        refusal = next(errors, None)
+        refused = next(errors, None)
         is_anonymous = replies[-1].startswith(b"-NOAUTH ")
         has_first_password = is_anonymous and self.was_accepted
-        if refusal is None and has_first_password:
-            refusal = replies[-1]
-        if refusal is not None:
+        if refused is None and has_first_password:
+            refused = LoginRefused(replies[-1])
+        if refused is not None:
             self._pump.close(backend, "the node refused the login")
-            raise LoginRefused(refusal)
+            raise refused
 
         if replies[-1] in BROKEN or backend.closing:
             self._pump.close(backend, "it does not answer")

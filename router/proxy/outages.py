@@ -8,13 +8,14 @@ Libraries know both, and reconnect. An error that Redis does not have ends their
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import trio
 
 from client.resp import encode_command
 from node.cluster.time_limits import DIAL_S
 from node.engine.proxy.memcached_client import MemcachedClient
+from node.engine.requests.phrases import ErrorCause
 from node.network.boundary import boundary
 from router.proxy.slot_map import is_application
 from router.proxy.slot_owners import SlotOwners
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
     from client.topology import Address
     from node.config.config import Config
     from node.engine.proxy.forwarding import Client
-
-OUTAGE_ERRORS: Final = (b"-CLUSTERDOWN ", b"-ERR the node of slot ")
 
 
 class Outages:
@@ -45,7 +44,8 @@ class Outages:
         Tools and cluster clients understand the error, and memcached has SERVER_ERROR for it. A library
         whose pipeline has an answered write would resend that after a close.
         """
-        if not reply.startswith(OUTAGE_ERRORS) or isinstance(client, MemcachedClient):
+        is_outage = reply.startswith(b"-CLUSTERDOWN ") or ErrorCause.NODE_SILENT.explains(reply)
+        if not is_outage or isinstance(client, MemcachedClient):
             return False
         uses_other_shards = client.home < 0 and self._serves_in_part
         return is_application(client) and not (uses_other_shards or client.would_repeat_write)

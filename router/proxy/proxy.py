@@ -161,7 +161,7 @@ from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
 from router.proxy.confirmations import Confirmations, Doubtful, check_transaction
 from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
-from router.proxy.crossslot import CROSSSLOT, NOT_SPLIT, CrossSlotErrors
+from router.proxy.crossslot import CrossSlot, CrossSlotErrors
 from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
 from router.proxy.gatherers import gatherers
 from router.proxy.healed_cuts import HealedCuts
@@ -622,12 +622,11 @@ class Proxy:
                         client.unblock(report)
                     return
                 reply = await audited(client, name, words, partial(self._ways[rule], request))
+            except CrossSlot as error:
+                remedy = self._note_crossslot(client, name, may_split=error.may_split)
+                reply = b"-%b: %b\r\n" % (error.text, remedy.encode())
             except CommandError as error:
-                text = error.failure.text
-                if text in (CROSSSLOT, NOT_SPLIT):
-                    remedy = self._note_crossslot(client, name, may_split=text == NOT_SPLIT)
-                    text = b"%b: %b" % (CROSSSLOT, remedy.encode())
-                reply = b"-%b\r\n" % text
+                reply = b"-%b\r\n" % error.failure.text
             except LoginRefused as error:
                 reply = error.reply
             except Doubtful as error:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from node.engine.requests.reply import CONNECTING_MARK
+from node.engine.requests.phrases import ErrorCause
 from router.time_limits import REFUSAL_LASTS_MS, REFUSAL_OVER_MS
 
 if TYPE_CHECKING:
@@ -16,10 +16,14 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 LOG_INTERVAL_S: Final = 60
-# What a node says to a connection that it closes at once.
-AT_ACCEPT: Final = (b"-ERR max number of clients", b"-DENIED Your address ")
+MAX_CLIENTS: Final = b"-ERR max number of clients"  # Redis's words, which libraries look for too
 NO_DESCRIPTOR: Final = "ERR max number of clients reached: the router is at its limit on open files"
 NO_HANDSHAKE: Final = "ERR {}. The node may be at maxclients, or refuse the router's address or certificate"
+
+
+def is_refusal_at_accept(reply: bytes) -> bool:
+    """Whether a node has said this to a connection that it closes at once."""
+    return reply.startswith(MAX_CLIENTS) or ErrorCause.NOT_ALLOWED.explains(reply)
 
 
 class Refusals:
@@ -42,12 +46,12 @@ class Refusals:
         if now_ms - first_ms < REFUSAL_LASTS_MS:
             return None
         self._count += 1
-        self._last = f"{reason} ({CONNECTING_MARK} {address})"
+        self._last = f"{reason} (connecting to node {address})"
         self._last_s = int(time.time())
         if abs(self._last_s - self._logged_s) >= LOG_INTERVAL_S:
             self._logged_s = self._last_s
             log.warning("no connection to %s: %s", address, reason)
-        return f"-{self._last}\r\n".encode()
+        return ErrorCause.NO_CONNECTION.encoded(self._last.encode())
 
     def note_accepted(self, address: Address) -> None:
         """The node has taken a connection, so its next refusal is a first one."""

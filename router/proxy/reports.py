@@ -148,5 +148,6 @@ JOINS: Final[dict[ReportJoin, Join]] = {
     "sums": _sums,
     "memory_stats": _memory_stats,
 }
+# Redis's words, which have no code.
 DISABLED: Final = "ERR unknown command"  # of a primary whose rename-command has removed the report
 NO_SAMPLES: Final = "ERR No samples available"  # LATENCY GRAPH, of a process that has not seen the event

@@ -27,9 +27,9 @@ from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT, aborted_by
 from node.engine.proxy.batches import is_in_batch
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.pipeline import OUTCOME_UNKNOWN, after_loss
-from node.engine.requests.reply import LEASE_ENDED_MARK
+from node.engine.requests.phrases import ErrorCause
 from node.network.boundary import boundary
-from router.proxy.attempts import WRITES_ELSEWHERE, Attempts, timed_out
+from router.proxy.attempts import Attempts, timed_out
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections, send_and_wait, serving
 from router.proxy.repeats import commands_of, footprint_of_request, may_repeat, unrepeatable
 from router.proxy.slot_owners import SlotOwners
@@ -46,9 +46,8 @@ POLL_INTERVAL_S: Final = 1.0
 REFUSALS: Final = (
     b"-MOVED ", b"-ASK ", b"-TRYAGAIN ", b"-CLUSTERDOWN ", b"-LOADING ", b"-MASTERDOWN ", b"-READONLY ",
 )  # fmt: skip
-SILENCE: Final = (
-    b"-ERR the node of slot %d did not answer within %d ms:"
-    b" whether it has executed the command is unknown\r\n"
+SILENCE: Final = ErrorCause.NODE_SILENT.encoded(
+    b"the node of slot %d did not answer within %d ms: whether it has executed the command is unknown"
 )
 LOST_TWICE: Final = NOT_RESENT % b"this request, for the second time"
 LOST_NOTE: Final = "lost"  # in Session.notes: the numbers of the requests that were resent after a break
@@ -56,9 +55,7 @@ NODE_BROKE: Final = "a node broke the connection before it answered"
 ASKING: Final = encode_command("ASKING")
 CACHING: Final = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nCACHING\r\n"  # Client.lead
 # While a slot moves key by key, each request for it may have another node. So they are resent one at a time.
-ONE_AT_A_TIME: Final = (b"-ASK ", b"-TRYAGAIN An earlier request ", b"-TRYAGAIN Multiple keys ")
-UNCONFIRMED: Final = b"-TRYAGAIN not answered: "  # a read that ran, and whose reply the node has dropped
-NO_LEASE: Final = b"-" + LEASE_ENDED_MARK
+ONE_AT_A_TIME: Final = (b"-ASK ", b"-TRYAGAIN ")
 IN_FLIGHT_MAX: Final = 64  # of `gather`
 
 Choose = Callable[[Sequence[bytes]], bytes]
@@ -77,7 +74,7 @@ class Unanswered(NamedTuple):
     @property
     def is_lost(self) -> bool:
         """Whether it may have been executed."""
-        return self.why in (UNKNOWN, SILENT) or self.why.startswith(UNCONFIRMED)
+        return self.why in (UNKNOWN, SILENT) or ErrorCause.UNCONFIRMED.explains(self.why)
 
     @property
     def was_executed(self) -> bool:
@@ -199,7 +196,7 @@ class Retries:
         return await _attempt(links, backend, request, replies, again=bool(attempts.why))
 
     def _note_lease(self, slot: int, refusal: bytes) -> None:
-        if refusal.startswith(NO_LEASE):
+        if ErrorCause.LEASE_ENDED.explains(refusal):
             self._pump.note_out_of_reach([(slot, slot)])
 
     def _is_dropped(self, request: bytes, *, may_have_run: bool) -> bool:
@@ -430,7 +427,7 @@ class Retries:
                 self._answer(client, each, errors[number])
             elif keeps_outcome:
                 self._answer(client, each, SILENCE % (slot, timeout_ms) if why == SILENT else why)
-            elif is_late or why.startswith(WRITES_ELSEWHERE):
+            elif is_late or ErrorCause.WRITES_ELSEWHERE.explains(why):
                 self._answer(client, each, links.refusal_at(slot) or timed_out(slot, passed_ms, why))
             if client.closing:
                 return False

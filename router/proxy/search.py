@@ -30,6 +30,7 @@ WRITES: Final = COMMANDS.intersection(spec.name for spec in all_commands() if "w
 READS: Final = COMMANDS - WRITES - {"ft.cursor"}  # any primary can answer these, and more than once
 # After CLUSTERDOWN, the voters may still decide the change.
 NOT_WRITTEN: Final = tuple(each for each in REFUSALS if each != b"-CLUSTERDOWN ")
+# The words of Redis and Valkey, which have no code.
 NO_CURSOR: Final = b"-ERR Cursor not found"  # one node has the cursor, so the others are asked too
 NO_INDEX: Final = b"-ERR Index with name "  # they learn of an index from a transaction only after the vote
 

@@ -11,13 +11,14 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from node.commands import find_command
+from node.engine.requests.phrases import ErrorCause
 
 PLAIN_PATTERN_BYTES: Final = 256
 PLAIN_PATTERN_STARS: Final = 4
 PLAIN_JSON_WORDS: Final = 16
-NOT_RESENT: Final = (
-    b"-ERR the node failed before it answered %b. This request may have been the cause, so the router does"
-    b" not send it to another copy; whether it was executed is unknown\r\n"
+NOT_RESENT: Final = ErrorCause.NODE_FAILED.encoded(
+    b"the node failed before it answered %b. This request may have been the cause, so the router does"
+    b" not send it to another copy; whether it was executed is unknown"
 )
 
 Words = Sequence[bytes]

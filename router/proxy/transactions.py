@@ -14,7 +14,7 @@ from node.engine.proxy.borrowed import NodeWatch
 from node.engine.requests.reply import CommandError
 from node.engine.requests.steps import at_once
 from router.proxy.attempts import Attempts, timed_out
-from router.proxy.crossslot import CROSSSLOT
+from router.proxy.crossslot import CrossSlot
 from router.proxy.dedicated_connections import borrow, keys_of, send_and_watch, slot_for
 from router.proxy.identity import Identity
 from router.proxy.node_connections import BROKEN, LoginRefused, NodeConnections
@@ -107,7 +107,7 @@ class Transactions:
         first = client.take_attempt()
         _check_database(watch, links.identity)
         if watch.slot != slot:
-            raise CommandError(CROSSSLOT)
+            raise CrossSlot
         watch.keys.update(words[1:])
         if watch.pool.links.identity.user != links.identity.user:
             self._pump.close(watch.backend, "its client has another user")  # so EXEC aborts
@@ -139,7 +139,7 @@ class Transactions:
             if watch is not None:
                 _check_database(watch, links.identity)
             if watch is not None and slot not in (NO_SLOT, watch.slot):
-                raise CommandError(CROSSSLOT)
+                raise CrossSlot
 
             request, count = _encoded(client, queued, links.identity)
             for words in filter(is_call, queued if first is None else ()):

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from router.siblings.links import Answer, SiblingLinks
 
 VERB: Final = b"CLIENT"  # the request is the client's own command
-NO_SUCH_CLIENT: Final = b"ERR No such client"
+NO_SUCH_CLIENT: Final = b"ERR No such client"  # Redis's words, which have no code
 
 
 async def tell_siblings(links: SiblingLinks | None, words: list[bytes]) -> list[Parsed | Silent]:

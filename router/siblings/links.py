@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from client.connection import NoAnswer
-from client.phrases import Cause
 from client.resp import ErrorReply
 from client.resp import Reply as Parsed
 from client.topology import Address
 from node.commands.arguments import SYNTAX_ERROR, integer
 from node.commands.client_filters import SIBLING_NOTE
 from node.config.service_parameters import OWN_PORT
+from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import BLOCKED, CommandError, Failure, Reply
 from node.network.boundary import boundary
 from node.network.member_pool import MemberPool

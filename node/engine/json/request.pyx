@@ -18,6 +18,7 @@ from node.engine.requests.registry cimport Command
 
 from node.engine.json.documents import with_type_mark
 from node.engine.memory.checkpoints import in_steps
+from node.engine.requests.phrases import unconfirmed_read
 from node.engine.requests.reply import BLOCKED, NO_REPLY, CommandError
 
 cdef extern from "Python.h":
@@ -234,7 +235,7 @@ def _get_steps(Session s, list words, Pin large, bytes small):
     while _move_some(s, r, &r.printer.out):
         yield
     if unconfirmed and not s.engine.gate.closed:  # a primary that steps down opens the gate, and may lose what was read
-        return CommandError("TRYAGAIN not answered: what was read is not confirmed by the other copies").failure
+        return CommandError(unconfirmed_read()).failure
     mark = s.out.used_bytes
     s.reply_pinned(r.result.block, value_span(r.result.block))
     s.mute(mark)

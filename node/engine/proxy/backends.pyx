@@ -15,6 +15,7 @@ from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
+from libc.string cimport memchr
 
 from node.engine.memory.buf cimport buf_append, buf_append_span, buf_drop_front, buf_free, buf_reserve
 from node.engine.memory.pages cimport LARGE_BYTES, begin_spending, end_spending, move_to_bytes
@@ -28,7 +29,7 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.channels cimport socket_end
 from node.engine.sockets.pump cimport Pump
 
-from node.engine.requests.reply import REPLY_LOST
+from node.engine.requests.phrases import ErrorCause, reply_lost
 from node.engine.requests.routers import AUDIT_NOTICE, CRASH_NOTICE, FLUSH_NOTICE, NO_LEASE_NOTICE, NOTICE, THROTTLE_NOTICE
 
 cdef enum:
@@ -40,7 +41,7 @@ UNKNOWN = b"UNKNOWN"  # the connection broke, and the node may have executed the
 SILENT = b"SILENT"  # like UNKNOWN, but we closed the connection after a timeout
 CRASH_NOTE = "crash"  # in Session.notes: the node has crashed in a request of this connection
 
-cdef bytes LOST = b"-" + REPLY_LOST
+cdef bytes LOST_MARK = ErrorCause.REPLY_LOST.mark
 cdef bytes RESUME = b"*3\r\n$5\r\nHELLO\r\n$6\r\nROUTER\r\n$6\r\nRESUME\r\n"
 
 
@@ -60,6 +61,13 @@ cdef int _pin(Backend backend, Value *value, Py_ssize_t at_bytes) except -1:
     backend.pinned_bytes += pin.len_bytes
     backend.written_bytes += pin.len_bytes
     return 0
+
+
+# Whether the first line has the cause REPLY_LOST. Every error passes here, so it creates no object.
+cdef bint _is_lost_reply(Span reply) except -1:
+    cdef const uint8_t *end = <const uint8_t *> memchr(reply.at, 13, <size_t> reply.len_bytes) if begins(reply, b"-ERR ", 5) else NULL
+    cdef Py_ssize_t mark_bytes = len(LOST_MARK)
+    return end != NULL and end - reply.at > mark_bytes and begins(span_of(end - mark_bytes, mark_bytes), LOST_MARK, mark_bytes)
 
 
 cdef int _on_lost_reply(Backend backend, Span *reply) except -1:
@@ -287,7 +295,7 @@ cdef class Backend(Session):
 
     @property
     def skips_reply(self):
-        return self.frame.values > 0 and begins(_buffered(self), LOST, len(LOST))
+        return self.frame.values > 0 and _is_lost_reply(_buffered(self))
 
     def skip_reply(self, str reason not None):
         """Frees what has arrived of an unfinished reply. When the rest has passed, its request gets an error. Call it after each read.
@@ -298,7 +306,7 @@ cdef class Backend(Session):
         if self.fetched_bytes or frame_step(&self.frame, buffered) != FRAME_MORE:
             return
 
-        cdef bytes error = LOST + reason.encode() + b"\r\n"
+        cdef bytes error = b"-%b\r\n" % reply_lost(reason)
         cdef bytes kept = error + _without_content(span_of(buffered.at + self.frame.at_bytes, buffered.len_bytes - self.frame.at_bytes))
         buf_free(&self.inbuf)
         self.in_at, self.frame.at_bytes = 0, len(error)
@@ -385,7 +393,7 @@ cdef class Backend(Session):
 
     cdef int _on_error(self, Span *reply) except -1:
         """Lifts the fences after a refusal. Replaces the reply to an aborted EXEC with its cause, which came for an earlier command."""
-        if begins(reply[0], LOST, len(LOST)):
+        if _is_lost_reply(reply[0]):
             return _on_lost_reply(self, reply)
 
         cdef bint is_refused = is_refusal_reply(reply[0])

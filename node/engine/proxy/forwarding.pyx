@@ -91,8 +91,8 @@ from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transactio
 import re
 
 from node.engine.proxy.pipeline import NOT_EXECUTED
+from node.engine.requests.phrases import ErrorCause
 from node.engine.requests.queued import commands_in
-from node.engine.requests.reply import REPLY_LOST
 
 cdef enum:
     RECEIVED_BYTES = 64 * 1024  # the most input that is buffered for a waiting client
@@ -464,7 +464,7 @@ cdef inline void _use_up_lead(Client client) noexcept:
 
 # Returns False if the client must get the error after all, because a close would make it resend an earlier write.
 cdef bint _close_without_reply(Client client, bytes error) except -1:
-    cdef str reason = error[1 + len(REPLY_LOST):].decode("latin-1").strip()
+    cdef str reason = error.partition(b": ")[2].rstrip().removesuffix(ErrorCause.REPLY_LOST.mark).decode("latin-1")
     if client.would_repeat_write:
         return False
 
@@ -667,7 +667,7 @@ cdef class Client(Pipeline):
         if not self.blocked or self.closing:
             return
         cdef bint has_written = self.command is None or may_write(self.command)
-        if has_written and reply.startswith(b"-") and reply.startswith(REPLY_LOST, 1) and _close_without_reply(self, reply):
+        if has_written and reply.startswith(b"-") and ErrorCause.REPLY_LOST.explains(reply) and _close_without_reply(self, reply):
             return
 
         self.has_written_alone |= has_written and self.reply_mode == REPLIES_ON

@@ -50,7 +50,8 @@ from node.engine.sockets.pump cimport Pump
 from node.engine.sockets.tcp_state cimport is_closed
 
 from node.engine.proxy.backends import SILENT, UNKNOWN, UNSENT
-from node.engine.requests.reply import CONNECTING_MARK, UNBLOCK_NOTE
+from node.engine.requests.phrases import ErrorCause
+from node.engine.requests.reply import UNBLOCK_NOTE
 
 cdef enum:
     REPLIES_BYTES_MAX = 16 * 1024 * 1024  # the limit on the estimated size of one client's outstanding replies
@@ -63,7 +64,7 @@ cdef enum:
     REPORTS_SUCCESS = 1  # in Request.hot, which no script uses. A field of its own would cost every reply a test
 
 INVALIDATE_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
-OUTCOME_UNKNOWN = b"-ERR the node did not answer: whether it has executed the command is unknown\r\n"
+OUTCOME_UNKNOWN = ErrorCause.NODE_FAILED.encoded(b"the node did not answer: whether it has executed the command is unknown")
 NOT_EXECUTED = b"-TRYAGAIN the router closes this connection, and has not executed the command\r\n"
 cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 
@@ -71,13 +72,12 @@ cdef bytes DROPPED = b"-ERR the reply exceeds client-output-buffer-limit\r\n"
 cdef tuple DENIALS = (
     b"-BUSY ", b"-CLUSTERDOWN ", b"-EXECABORT ", b"-MISCONF ", b"-NOAUTH ", b"-NOPERM ", b"-NOREPLICAS ", b"-OOM ", b"-WRONGPASS ",
 )
-cdef bytes NO_CONNECTION = f" ({CONNECTING_MARK} ".encode()  # see router/proxy/refusals.py
 cdef bytes MAY_HAVE_RUN = b" (whether an earlier attempt was executed is unknown)\r\n"
 
 
 def after_loss(bytes reply not None):
     """The reply for a write that was resent after a broken connection. If a node refuses it now, the first attempt may have run."""
-    cdef bint is_denial = reply.startswith(DENIALS) or (reply.startswith(b"-") and NO_CONNECTION in reply)
+    cdef bint is_denial = reply.startswith(DENIALS) or ErrorCause.NO_CONNECTION.explains(reply)
     if is_denial and not reply.endswith(MAY_HAVE_RUN):
         return reply[:-2] + MAY_HAVE_RUN
     return reply
@@ -93,7 +93,7 @@ cdef bint _overflows(Pipeline client, Py_ssize_t more_bytes) except -1:
     return client.flooded
 
 
-# Whether a script has used a key of another slot without declaring it.
+# Whether a script has used a key of another slot without declaring it. These are Redis's words, which have no code.
 cdef bint _is_script_crossslot(Span reply) noexcept:
     return begins(reply, b"-ERR Script attempted to access ", 32)
 

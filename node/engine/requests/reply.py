@@ -251,9 +251,6 @@ type Reply = (
     | None
 )
 
-# The engine writes or reads these, and others decide by them. It cannot import client/phrases.py.
-LEASE_ENDED_MARK: Final = b"CLUSTERDOWN The primary's lease has ended"
-CONNECTING_MARK: Final = "connecting to node"  # in every error of a proxy for a lasting refusal
 CLOSED_BY_PEER: Final = "closed by the client"  # a value of Session.close_reason
 RESET_BY_PEER: Final = "connection reset"  # another
 
@@ -277,8 +274,6 @@ class CommandError(Exception):
 # A router gives its connections to nodes this name. Many clients share one, so a node answers a request whose
 # reply exceeds the output limit with an error, and keeps the connection.
 ROUTER_NAME: Final = b"grapevine-router"
-# That error if the request may have written. A router does not pass it on, and closes that one client.
-REPLY_LOST: Final = b"ERR the command has run, but its reply is too large: "
 # The name of the connections on which the console polls. The slow log leaves out their questions.
 POLL_NAME: Final = b"grapevine-poll"
 # In Session.notes of a memcached guest: the id of the router's connection that carries its requests.

@@ -29,11 +29,12 @@ from node.engine.requests.registry cimport (
 from node.engine.requests.transaction cimport NO_SLOT, SEVERAL_SLOTS, Transaction
 
 from node.engine.requests.dialled_host import DIALLED
-from node.engine.requests.reply import LEASE_ENDED_MARK, ROUTER_NAME
+from node.engine.requests.phrases import ErrorCause
+from node.engine.requests.reply import ROUTER_NAME
 
 cdef bytes CROSSSLOT = b"CROSSSLOT Keys in request don't hash to the same slot"
 cdef bytes NOT_PRIMARY = b"READONLY You can't write against a read only replica."
-cdef bytes LEASE_ENDED = LEASE_ENDED_MARK + b": it cannot reach a majority of the voters"
+cdef bytes LEASE_ENDED = ErrorCause.LEASE_ENDED.told(b": it cannot reach a majority of the voters")
 
 
 # Spares the ordinary hash tags of a spread database the call of `database_refusal`.

@@ -32,7 +32,8 @@ from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 
 from node.engine.memory.checkpoints import Stopped, call_postponed
 from node.engine.memory.resident import grows_above_limit, may_relay, may_reply
-from node.engine.requests.reply import REPLY_LOST, ROUTER_NAME
+from node.engine.requests.phrases import ErrorCause, reply_lost
+from node.engine.requests.reply import ROUTER_NAME
 from node.engine.requests.transaction import transaction_may_write
 
 cdef enum:
@@ -44,7 +45,7 @@ cdef enum:
 cdef bytes CLIENT_LEFT = b"ERR the command was stopped: its connection is closed"
 cdef bytes TOO_LARGE = b"ERR the reply is too large: "
 cdef bytes OUTCOME_UNKNOWN = b"UNKNOWN applied here, and whether it stays is unknown: the primary's lease ended while the request ran"
-cdef bytes MAY_BE_STALE = b"TRYAGAIN not answered: the primary's lease ended while the request ran"
+cdef bytes MAY_BE_STALE = ErrorCause.UNCONFIRMED.told(b"the primary's lease ended while the request ran")
 
 
 cdef inline int64_t _now_ms() noexcept:
@@ -370,7 +371,7 @@ cdef class LongWork(Supervisor):
         cdef bint may_stay = self.keeps_client and session.fd >= 0 and session.subscriptions is None and not session.blocked
         if may_stay and (is_router or not has_written):
             session.evicted = False
-            return _replace_reply(session, (REPLY_LOST if has_written else TOO_LARGE) + self.dropped.encode(), self.dropped)
+            return _replace_reply(session, reply_lost(self.dropped) if has_written else TOO_LARGE + self.dropped.encode(), self.dropped)
 
         if has_written and session.fd >= 0:
             self.pump.note_dropped_reply(session, self.dropped)

@@ -28,6 +28,8 @@ from node.engine.requests.session cimport Session
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 from node.engine.sockets.tls cimport TlsContext, TlsStream, tls_end, tls_read_ahead
 
+from node.engine.requests.phrases import ErrorCause
+
 
 cdef extern from "sys/socket.h" nogil:
     int accept4(int fd, void *address, unsigned int *address_len, int flags)
@@ -85,7 +87,7 @@ DENIED = (
     b" cluster yet to learn the users. On its machine, set a password (requirepass, or grapevine up --auth). If a firewall keeps"
     b" strangers out, you can instead start it with --set protected-mode=no, or send CONFIG SET protected-mode no.\r\n"
 )
-NOT_ALLOWED = b"-DENIED Your address is in none of the networks of client-allow\r\n"
+NOT_ALLOWED = ErrorCause.NOT_ALLOWED.encoded(b"is in none of the networks of client-allow")
 FULL = b"-ERR max number of clients reached\r\n"
 
 

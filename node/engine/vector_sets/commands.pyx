@@ -86,6 +86,7 @@ from node.engine.vectors.search cimport (
     vector_search_step,
 )
 
+from node.engine.requests.phrases import unconfirmed_read
 from node.engine.requests.reply import CommandError
 
 cdef enum:
@@ -627,7 +628,8 @@ cdef class _Similar:
         if s.engine.loading:
             return _refuse(s, "LOADING Redis is loading the dataset in memory")
         if self.gated and s.engine.gate.copied == EVERYTHING:  # this primary has stepped down, so the data read may be lost
-            return _refuse(s, "TRYAGAIN not answered: what was read is not confirmed by the other copies")
+            s.reply_error_bytes(unconfirmed_read())
+            return False
         entry = s.keyspace.find(s.database, &key)
         if entry != NULL and entry_type(entry) == TYPE_VECTOR_SET and (<VectorSet *> entry_object(entry)).index == self.search.index:
             return self.step()

@@ -38,7 +38,11 @@ async def test_two_refusals_with_a_success_between_them_do_not_last(scripted):
     ("command", "replies", "text"),
     [
         ("MEMORY DOCTOR", [b"-BUSY Redis is busy running a script.\r\n"], "It does not answer"),
-        ("MEMORY DOCTOR", [b"-ERR full (connecting to node a:1)\r\n"], "It does not answer"),
+        (
+            "MEMORY DOCTOR",
+            [b"-ERR full (connecting to node a:1) [cause=no-connection]\r\n"],
+            "It does not answer",
+        ),
         ("MEMORY DOCTOR", [None, None], "It does not answer"),
         ("MEMORY DOCTOR", [b"-NOPERM not this user\r\n"], "NOPERM"),
         ("SLOWLOG RESET", [b"-BUSY Redis is busy running a script.\r\n"], "BUSY"),

@@ -12,7 +12,7 @@ from foundation.slots import slot_of
 from node.engine.proxy.messages import ListeningBackend
 from node.engine.proxy.pipeline import after_loss
 from node.engine.requests.pubsub import HANDOVER_NOTICE
-from router.proxy.refusals import AT_ACCEPT, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
+from router.proxy.refusals import MAX_CLIENTS, NO_DESCRIPTOR, NO_HANDSHAKE, Refusals
 from router.proxy.retries import Retries
 from router.time_limits import REFUSAL_LASTS_MS
 from tests.node.replication.parts import Client
@@ -150,7 +150,7 @@ async def test_a_refusal_of_the_second_attempt_does_not_deny_the_first(cluster, 
         assert ("is unknown" in outcome) == (None in replies and "GET" not in lines)
 
 
-@pytest.mark.parametrize("reason", [NO_DESCRIPTOR, NO_HANDSHAKE, *(each[1:].decode() for each in AT_ACCEPT)])
+@pytest.mark.parametrize("reason", [NO_DESCRIPTOR, NO_HANDSHAKE, MAX_CLIENTS[1:].decode(), "DENIED no"])
 def test_a_refused_connection_does_not_deny_the_first_attempt(reason):
     refusals, node = Refusals(), Address("127.0.0.1", 1)
     *_, error = (refusals.record(node, reason, now_ms) for now_ms in (0, REFUSAL_LASTS_MS))

@@ -12,6 +12,7 @@ from foundation.slots import slot_of
 from node.engine.proxy.backends import UNSENT, Backend
 from node.engine.proxy.forwarding import Client
 from node.engine.proxy.hot import Hot
+from node.engine.requests.phrases import reply_lost
 from router.proxy.repeats import commands_of
 from tests.support.protocol import split_replies
 from tests.support.proxy_nodes import OWNERS, Nodes, bulk, keys_of_all
@@ -678,7 +679,7 @@ def test_a_skipped_reply_concerns_only_its_client(nodes: Nodes, command: str, pi
         assert other.take_output() == b"$2\r\nok\r\n"
         assert asker.closing == (command == "GETDEL")
         if not asker.closing:
-            assert asker.take_output() == b"-ERR the command has run, but its reply is too large: no room\r\n"
+            assert asker.take_output() == b"-%b\r\n" % reply_lost("no room")
 
 
 def test_large_replies_are_moved_unchanged_in_any_order(nodes: Nodes) -> None:
