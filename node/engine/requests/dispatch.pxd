@@ -17,7 +17,7 @@ cdef int dispatch_command(Session session, Command command, bint has_modes) exce
 # none of it, so one answer serves a run of them. A halt ends the batch.
 cdef inline bint has_any_mode(Session session) noexcept:
     return (
-        session.apply_stream or session.key_prefix is not None or session.transaction is not None
+        session.apply_stream or session.transaction is not None
         or session.subscriptions is not None or session.monitors or session.asking or session.reply_mode != REPLIES_ON
         or progress.halted or session.keyspace.tier is not None or session.engine.renamed is not None
         or session.engine.pause_mode != PAUSE_NONE or session.user.rate_limit is not None or session.engine.withholds_data

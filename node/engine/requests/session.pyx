@@ -25,6 +25,8 @@ from node.engine.requests.call cimport NOTHING_RUNS, Call, SessionKind, is_clien
 from node.engine.memory.buf cimport buf_append, buf_drop_front, buf_free
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.key_positions cimport KeyPositions, find_keys
+from node.engine.requests.key_prefix cimport KeyPrefix
+from node.engine.requests.prefixed_batch cimport PrefixedKeys, apply_prefix, forget_unprefixed, is_prefixed, prefix_batch
 from node.engine.requests.rate_limits cimport command_must_wait, note_taken
 from node.engine.requests.registry cimport Command
 from node.engine.requests.resp cimport (
@@ -71,7 +73,7 @@ cdef enum:
     UNCHECKED_BYTES = 64 * 1024  # a shorter request has few arguments and no large one
     PREFETCHED_BYTES = 128  # of each entry, by prefetch_step
     PREFETCHED_BYTES_MAX = 512  # the processor itself reads ahead in a longer copy
-    BATCH_COMMANDS = 32  # this many commands are parsed, and their keys prefetched, before the first one runs
+    BATCH_COMMANDS = 32  # this many commands are parsed, and their keys prefetched, before the first one runs. See PrefixedKeys
     BATCH_ARGUMENTS = 256
     ARGUMENT_BYTES_MIN = 4096  # a large argument gets its own block once this much of it has arrived
 
@@ -118,9 +120,6 @@ cdef inline int _run_request(Session session, Command command, Py_ssize_t len_by
     cdef Py_ssize_t reply_bytes
     if has_modes and session.user.rate_limit is not None and command_must_wait(session, command):
         return STALLED
-    if has_modes and session.key_prefix is not None and command is not None:
-        session.argv = session.key_prefix.put(command, session.argv, session.argc)
-        session.first_key_index = 0  # the key was located without its prefix
 
     if _admit_size(session, command, len_bytes) and dispatch_command(session, command, has_modes) == STALLED:
         return STALLED
@@ -146,12 +145,12 @@ cdef inline bint _admit_size(Session session, Command command, Py_ssize_t len_by
     return refusal is None
 
 
-# Leaves the commands from batch[first] on in the input. If the first waits for the disk, the values of the others are read too.
+# Leaves the commands from batch[first] on in the input. If the first waits for the disk, the values up to batch[count] are read too.
 cdef int _stall(Session session, Parsed *batch, int first, int count, Py_ssize_t *consumed_bytes) except -1:
     cdef int index
     consumed_bytes[0] = batch[first].start_bytes
     session.stalled = True
-    if session.disk_wait is not None and session.key_prefix is None:
+    if session.disk_wait is not None:
         for index in range(first + 1, count):
             if batch[index].key_index > 0:
                 session.keyspace.tier.read_ahead(session.database, &batch[index].key, <object> batch[index].command)
@@ -172,6 +171,41 @@ cdef int _serve_waiters(Session session, int *command_budget) except -1:
     session.engine.serve_waiters()
     if session.slice_end_ticks == 0:  # a woken command has halted
         command_budget[0] = 0
+    return 0
+
+
+cdef inline bint _has_modes(Session session, KeyPrefix batch_prefix) noexcept:
+    return has_any_mode(session) or session.key_prefix is not batch_prefix
+
+
+# Finds each command's row and its first key.
+cdef inline int _locate_batch(Session session, Parsed *batch, int count) except -1:
+    cdef Span *argv = session.parser.argv
+    cdef Parsed *item
+    cdef Span word, known_word = span_of(NULL, 0)
+    cdef void *known = NULL
+    cdef int index, first_key
+    for index in range(count):
+        item = &batch[index]
+        item.key_index = 0
+        item.command = NULL
+        if item.argc == 0:
+            continue
+
+        word = argv[item.argv_base]
+        if word.len_bytes != known_word.len_bytes or not same_short(word.at, known_word.at, <size_t> word.len_bytes):
+            known, known_word = session.engine.registry.find(word), word  # a pipeline often repeats its command
+        item.command = known
+        if item.command == NULL:
+            continue
+
+        first_key = (<Command> <PyObject *> item.command).first_key
+        if first_key == 0:
+            first_key = _first_counted_key(<Command> <PyObject *> item.command, argv + item.argv_base, item.argc)
+        if 0 < first_key < item.argc and (<Command> <PyObject *> item.command).children is None:
+            item.key = session.keyspace.locate(argv[item.argv_base + first_key])
+            item.key_index = first_key
+            prefetch_step(session.keyspace.databases[session.database], &item.key, 0)  # the line loads while the next key is hashed
     return 0
 
 
@@ -433,12 +467,8 @@ cdef class Session(Blocking):
         cdef int most
         cdef int count
         cdef int outcome
-        cdef int index
         cdef bint typed
         cdef bint finished
-        cdef int first_key
-        cdef Span word, known_word
-        cdef void *known
         while consumed_bytes[0] < len_bytes:
             if self.closing or self.blocked or self.stalled:
                 break
@@ -471,31 +501,6 @@ cdef class Session(Blocking):
                 parser_reset(parser)
                 if typed or parser.argv_base > BATCH_ARGUMENTS:
                     break  # the next inline command would overwrite this one's words
-            known, known_word = NULL, span_of(NULL, 0)
-            for index in range(count):
-                item = &batch[index]
-                item.key_index = 0
-                item.command = NULL
-                if item.argc == 0:
-                    continue
-                word = parser.argv[item.argv_base]
-                if word.len_bytes != known_word.len_bytes or not same_short(word.at, known_word.at, <size_t> word.len_bytes):
-                    known, known_word = self.engine.registry.find(word), word  # a pipeline often repeats its command
-                item.command = known
-                if item.command == NULL:
-                    continue
-                first_key = (<Command> <PyObject *> item.command).first_key
-                if first_key == 0:
-                    first_key = _first_counted_key(<Command> <PyObject *> item.command, parser.argv + item.argv_base, item.argc)
-                if 0 < first_key < item.argc and (<Command> <PyObject *> item.command).children is None:
-                    item.key = self.keyspace.locate(parser.argv[item.argv_base + first_key])
-                    item.key_index = first_key
-                    prefetch_step(self.keyspace.databases[self.database], &item.key, 0)  # the line loads while the next key is hashed
-            if count > 1:
-                _prefetch_batch(self, batch, count)
-            self.engine.timed_count = 0
-            if self.engine.tick_source != NULL:
-                self.engine.ticks_mark = self.engine.tick_source()
             finished = self._run_batch(batch, count, consumed_bytes, &command_budget)
             if self.engine.timed_count:
                 self.timed(False)
@@ -517,12 +522,27 @@ cdef class Session(Blocking):
     cdef int _run_batch(
         self, Parsed *batch, int count, Py_ssize_t *consumed_bytes, int *command_budget
     ) except -1:
-        """Runs parsed commands in order. Returns 0 when it had to stop before the last of them."""
+        """Locates the keys of parsed commands, and runs those in order. Returns 0 when it had to stop before the last of them."""
         cdef int index
         cdef Parsed *item
         cdef void *command  # borrowed, which saves counting a reference for each request
         cdef const uint8_t *raw
         cdef bint has_modes = True
+        cdef KeyPrefix prefix = self.key_prefix  # a command of the batch may change the session's
+        cdef PrefixedKeys prefixed
+
+        prefixed.commands = 0
+        if prefix is not None and self.engine.renamed is None:
+            prefix_batch(self, batch, count, &prefixed)
+        _locate_batch(self, batch, count)
+        if prefix is not None:
+            forget_unprefixed(batch, count, &prefixed)
+        if count > 1:
+            _prefetch_batch(self, batch, count)
+
+        self.engine.timed_count = 0
+        if self.engine.tick_source != NULL:
+            self.engine.ticks_mark = self.engine.tick_source()
         for index in range(count):
             item = &batch[index]
             if self.engine.waiters.due:
@@ -537,7 +557,7 @@ cdef class Session(Blocking):
             self.call_mark = self.out.used_bytes  # its checks may raise too
             self.argv = self.parser.argv + item.argv_base
             self.argc = item.argc
-            has_modes = item.key_index == 0 or not (<Command> <PyObject *> item.command).brief or (has_modes and has_any_mode(self))
+            has_modes = item.key_index == 0 or not (<Command> <PyObject *> item.command).brief or (has_modes and _has_modes(self, prefix))
             if has_modes and self.apply_stream:
                 if progress.halted and self.wait_for_halt():
                     return _stall(self, batch, index, count, consumed_bytes)
@@ -559,8 +579,10 @@ cdef class Session(Blocking):
             if has_modes and self.engine.renamed is not None and self.address:  # the node's own sessions have no address
                 item.command = self.find_renamed()
             command = <void *> None if item.command == NULL else item.command
+            if has_modes and (prefix is not None or self.key_prefix is not None):
+                apply_prefix(self, <Command> command, prefix if is_prefixed(&prefixed, index) else None)
             if _run_request(self, <Command> command, item.len_bytes, has_modes) == STALLED:
-                return _stall(self, batch, index, count, consumed_bytes)
+                return _stall(self, batch, index, count if self.key_prefix is prefix else 0, consumed_bytes)
             if self.engine.ticks_mark >= self.slice_end_ticks:  # timing the command has read the clock already
                 command_budget[0] = 0
         if self.engine.waiters.due:
