@@ -72,7 +72,9 @@ def announced(config: Config, kind: str, port: int = 0) -> SelfMeta:
     announced_port = config.integer("cluster-announce-port") or port
     if tls_port:
         tls_port = config.integer("cluster-announce-tls-port") or tls_port
-        announced_port = announced_port if config.integer("port") else tls_port
+        if not config.integer("port"):
+            announced_port = tls_port
+
     if kind == "router" and (own_port := config.integer(OWN_PORT)):  # the other ports lead to any sibling
         announced_port = own_port
         tls_port = own_port if is_own_port_secure(config) else 0
@@ -146,6 +148,7 @@ def watch_announcement(
         if host and not is_address(host):
             raise ValueError("argument must be an IP address; a name is looked up at the start only")
         hostname = _hostname(config)
+
         me = announced(config, service.core.meta.kind, port)
         service.update_self(
             host=own_host() or me.host,
@@ -206,9 +209,11 @@ def reachable(addresses: list[str]) -> str:
             wildcards.append(address)
         elif not known.is_loopback:
             return address
+
     for everywhere in wildcards:
         if address := _own_address(everywhere):
             return address
+
     if wildcards:
         return "::1" if ":" in wildcards[0] else "127.0.0.1"
     return addresses[0]
@@ -218,6 +223,7 @@ def _own_address(everywhere: str) -> str:
     """An address of this machine, preferably on the default route's interface; '' without a network."""
     if ":" in everywhere:
         return _own_ipv6()
+
     outward = _default_interface()
     for name in sorted(_interfaces(), key=lambda each: each != outward):
         address = _ipv4_of(name)
@@ -230,7 +236,8 @@ def _interfaces() -> list[str]:
     try:
         return [name for _, name in socket.if_nameindex()]
     except OSError:  # glibc asks over netlink, which the systemd units forbid
-        return [row[0].partition(":")[0] for row in _kernel_table("dev")[2:]]
+        rows = _kernel_table("dev")[2:]  # after two lines of headings
+        return [row[0].partition(":")[0] for row in rows]
 
 
 def _kernel_table(name: str) -> list[list[str]]:
@@ -242,6 +249,7 @@ def _kernel_table(name: str) -> list[list[str]]:
 
 
 def _default_interface() -> str:
+    # A row begins with the interface and the destination, which is all zeros for the default route.
     return next((row[0] for row in _kernel_table("route") if len(row) > 2 and row[1] == "00000000"), "")
 
 
@@ -253,11 +261,16 @@ def _ipv4_of(interface: str) -> str:
             if error.errno in (errno.EADDRNOTAVAIL, errno.ENODEV):
                 return ""  # the interface has no IPv4 address
             raise
+
+    # The answer is a `struct ifreq`: 16 bytes of name, then the family, the port and the address.
     return socket.inet_ntoa(answer[20:24])
 
 
 def _own_ipv6() -> str:
+    # A default route has a prefix length of 0. The last word is its interface.
     outward = {row[-1] for row in _kernel_table("ipv6_route") if row[1] == "00"} - {"lo"}
+
+    # The words are the address, interface index, prefix length, scope, flags and interface name.
     rows = [row for row in _kernel_table("if_inet6") if row[3] == "00"]  # scope 00 is global
     rows.sort(key=lambda row: (row[5] not in outward, bool(int(row[4], 16) & _SHORT_LIVED)))
     return str(ipaddress.IPv6Address(int(rows[0][0], 16))) if rows else ""

@@ -26,6 +26,7 @@ class CopySearch:
         """Probes the other members of the shard. Their replies report which data they have."""
         shard_id = self._election.shard.id
         why_not = self._election.why_not
+
         if why_not and why_not != self._logged_why_not:
             log.warning(
                 "shard %s waits: %s. Bring them back, or give their data up with CLUSTER FAILOVER TAKEOVER"
@@ -34,6 +35,7 @@ class CopySearch:
                 why_not,
             )
         self._logged_why_not = why_not
+
         if now_ms >= self._probe_due_ms:
             self._probe_due_ms = now_ms + PROBE_INTERVAL_MS
             for member in self._service.topology.replicas_of(shard_id):

@@ -38,10 +38,14 @@ class DiskHealth:
         """Takes the disk's present state. Call it a few times a second."""
         if failure and not self.failure:
             self._failed_since_ms = now_ms
-            if now_ms >= self._trusted_from_ms + DISTRUST_MAX_MS:
+            is_forgiven = now_ms >= self._trusted_from_ms + DISTRUST_MAX_MS
+            if is_forgiven:
                 self._distrust_ms = 0
+
+            # A failure during the distrust belongs to the one before, and does not double the time.
             if self.is_trusted(now_ms):
                 self._distrust_ms = min(2 * self._distrust_ms or self._first_ms, DISTRUST_MAX_MS)
+
         if failure:
             self._trusted_from_ms = now_ms + self._distrust_ms
         self.failure = failure

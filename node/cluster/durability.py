@@ -173,10 +173,12 @@ class Durability:
         if self._in_sync is not None:  # a primary knows of its own changes before gossip does
             shard = self._shard
         mode = "fsync" if shard.synced else "quorum" if shard.quorum else "async"
+
         refusal = self.write_refusal or self._refusals.fault or b""
         awaits_vote = self._in_sync is not None and self.quorum_wanted and not self._shard.quorum
         if awaits_vote and not refusal:
             refusal = b"NOREPLICAS write-durability quorum is not decided yet"  # writes would have to wait
+
         return [
             ("grapevine_write_durability", mode),
             ("grapevine_committed_offset", gate.copied if gate.closed else self._engine.effects.offset),
@@ -194,11 +196,15 @@ class Durability:
         """
         if self._in_sync is not None and (shard.id, shard.epoch) == (self._shard.id, self._shard.epoch):
             return
+
         now_ms = self._clock_ms()
         self._in_sync = InSync(self._member_id, deposed=deposed, began_offset=self._engine.effects.offset)
         self._progress_ms = now_ms
         self._stricter_from = self._engine.effects.offset
+
+        # After a handover we cannot know who has stopped, so writes wait for each member of the set.
         self._stopped = set() if deposed else set(shard.in_sync) - {self._member_id}
+
         if self._engine.gate.closed:
             self._engine.gate.close(self._engine.effects.offset)  # nothing is committed yet in a new epoch
         self._take_over(shard, now_ms)
@@ -207,12 +213,16 @@ class Durability:
         """Stops leading. Held replies end with an error, because we may no longer acknowledge them."""
         if self._in_sync is None:
             return
+
         self._in_sync = None
         self.awaits_catch_up = False
         self._shard = ShardView("")
+
+        # Opening the gate would send the held replies, so they are replaced first.
         self._end_held(why)
         self._engine.gate.open()
         self._pump.interrupt()
+
         self._refuse("")
         self._hold_writes(False)
         self._absent_since_ms = None
@@ -240,6 +250,7 @@ class Durability:
         self._shard = shard
         self._apply(self._in_sync)
         self._in_sync.note_decided(shard.in_sync, now_ms)
+
         # Without a replica in the set, no acknowledgement arrives to commit a write.
         self._engine.gate.on_uncommitted = None if self._in_sync.required else self.replica_acknowledged
         self.tick(None)
@@ -258,12 +269,7 @@ class Durability:
         behind = self._behind()
         self.awaits_catch_up = bool(behind)
         if topology is not None:
-            members = topology.members
-            offsets = self._acknowledgements()
-            known = {*offsets, *in_sync.decided}
-            usable = {name for name in known if name in members and members[name].usable}
-            copies = {name: Copy(offset, name in usable - behind) for name, offset in offsets.items()}
-            in_sync.tick(copies, self._engine.effects.offset, now_ms, dead=frozenset(known - usable))
+            self._judge_replicas(in_sync, topology, behind, now_ms)
 
         # Writes are refused while there are too few copies, or nothing is committed.
         gate = self._engine.gate
@@ -273,27 +279,42 @@ class Durability:
         stuck = now_ms - self._progress_ms >= 2 * in_sync.bound_ms + VOTES_MS
         if stuck and not short:
             short = f"nothing was committed for {now_ms - self._progress_ms} ms"
+
         self._mind_absence(in_sync, now_ms, can_confirm=not short, behind=behind)
         self._let_replicas_leave()
 
+        # While writes wait for an absent replica, held replies wait too: it may still confirm them.
         holds_replies = gate.closed and not gate.settled and gate.waiting_count
         if short and holds_replies and not self._holds_writes:
             self._end_held(short)
             self._pump.interrupt()
         self._refuse(short)
 
+        # A stricter mode is proposed only when the set has the earlier writes as that mode requires.
         if self._wants_stricter:
             lagging = behind | (set(in_sync.wanted[1:]) - self._acknowledgements().keys())
             if any(in_sync.state(name) is Standing.LATE for name in lagging):
                 return False  # until it has caught up, or is overdue
-        return not (
+
+        is_decided_as_wanted = (
             in_sync.settled
             and frozenset(in_sync.wanted) == frozenset(self._shard.in_sync)
             and self.quorum_wanted == self._shard.quorum
             and self.synced_wanted == self._shard.synced
         )
+        return not is_decided_as_wanted
 
     # -- inside
+
+    def _judge_replicas(self, in_sync: InSync, topology: Topology, behind: set[str], now_ms: int) -> None:
+        """Gives the in-sync set each replica's offset, and what gossip says about it."""
+        members = topology.members
+        offsets = self._acknowledgements()
+        known = {*offsets, *in_sync.decided}
+        usable = {name for name in known if name in members and members[name].usable}
+
+        copies = {name: Copy(offset, name in usable - behind) for name, offset in offsets.items()}
+        in_sync.tick(copies, self._engine.effects.offset, now_ms, dead=frozenset(known - usable))
 
     def _mind_absence(self, in_sync: InSync, now_ms: int, *, can_confirm: bool, behind: set[str]) -> None:
         """Holds writes from a required replica's departure until they can be confirmed, or time is up."""
@@ -301,6 +322,7 @@ class Durability:
         present = (self._acknowledgements().keys() - leaving).intersection(in_sync.decided)
         self._stopped = (self._stopped | leaving).intersection(in_sync.decided) - present
 
+        # The 1 is our own copy.
         are_too_few = 1 + len(present) < in_sync.copies_min <= len(in_sync.decided)
         are_enough = 1 + len(present - behind) >= in_sync.copies_min
         is_missed = in_sync.quorum and (are_too_few or bool(self._stopped))
@@ -321,6 +343,7 @@ class Durability:
             limit_ms = max(in_sync.bound_ms, absent_copy_ms(self._config.integer("router-timeout-ms")))
             if now_ms - self._absent_since_ms >= limit_ms:
                 self._hold_writes(False)
+
         self._abandoned_ms = SPARE_ABANDONED_MS if can_confirm and are_enough else ABANDONED_MS
 
     def _hold_writes(self, holds: bool) -> None:
@@ -332,6 +355,7 @@ class Durability:
             log.info("writes wait for a replica of the in-sync set")
         elif self._clock_ms() - self._absent_since_ms >= self._abandoned_ms:
             self.on_long_wait("it has left while its write waited for a replica")
+
         self._holds_writes = holds
         self._throttling.await_copy(holds)
 
@@ -358,6 +382,7 @@ class Durability:
     def _behind(self) -> set[str]:
         """The online replicas whose acknowledgements do not prove yet that they have caught up."""
         offsets = self._acknowledgements()
+        # For a stricter mode, a replica must also have all that was written before the mode was set.
         floor = self._stricter_from if self._wants_stricter else 0
         return {
             replica.member_id
@@ -370,6 +395,8 @@ class Durability:
         in_sync.quorum = self._shard.quorum
         in_sync.copies_min = self.copies_min
         in_sync.bound_ms = self._bound_ms
+
+        # The gate closes as soon as the parameter asks for it, and opens only when the register agrees.
         gate = self._engine.gate
         if self.quorum_wanted or self._shard.quorum:
             if not gate.closed:
@@ -384,13 +411,14 @@ class Durability:
     def _acknowledgements(self) -> dict[str, int]:
         """The acknowledged offset of each online replica of our shard, by member id."""
         on_disk = self.synced_wanted or self._shard.synced
-        return {
-            replica.member_id: min(replica.ack_offset, replica.synced_offset)
-            if on_disk
-            else replica.ack_offset
-            for replica in self._feeder.source.replicas.values()
-            if replica.stage is SyncStage.ONLINE and replica.shard_id == self._shard.id and replica.member_id
-        }
+
+        offsets = {}
+        for replica in self._feeder.source.replicas.values():
+            is_ours = replica.shard_id == self._shard.id and replica.member_id
+            if replica.stage is SyncStage.ONLINE and is_ours:
+                offset = replica.ack_offset
+                offsets[replica.member_id] = min(offset, replica.synced_offset) if on_disk else offset
+        return offsets
 
     def replica_acknowledged(self) -> None:
         """Commits further writes after a replica has reported its offset."""
@@ -398,11 +426,14 @@ class Durability:
         gate = self._engine.gate
         if in_sync is None or not in_sync.quorum or not gate.closed:
             return
+
         committed = in_sync.commit(self._acknowledgements(), self._engine.effects.offset)
         if committed > gate.copied:
             self._progress_ms = self._clock_ms()
             if gate.commit(committed):
                 self._pump.interrupt()
+
+            # Only a tick ends the refusal, so it should come at once.
             if self.write_refusal is not None and gate.settled:
                 self._changed()
 
@@ -416,6 +447,8 @@ class Durability:
     def _refuse(self, short: str) -> None:
         refusal = f"NOREPLICAS not applied: shard {self._shard.id}: {short}".encode() if short else None
         self.write_refusal = refusal
+
+        # Writes that wait for an absent replica get the error only when that wait ends.
         if self._holds_writes:
             refusal = None
 

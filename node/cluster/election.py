@@ -351,14 +351,18 @@ class Election:
     def observe(self, topology: Topology, now_ms: int) -> list[Action]:
         """Handles the current topology. Most transitions start here."""
         self._topology = topology
+
+        # The register comes before the shard that we announce, because another member may found one for us.
         shard = topology.shard_led_by(self.member_id)
         if shard is None:
             me = topology.members.get(self.member_id)
             shard = topology.shards.get(me.shard_id) if me is not None and me.shard_id else None
         if shard is None:
             return self._happens(ElectionEvent("no_shard", now_ms))
+
         if shard.id == self.shard.id and shard.epoch < self.shard.epoch:
             return []  # the topology lags behind a decision that we proposed
+
         if shard.primary == self.member_id:
             return self._happens(ElectionEvent("chosen", now_ms, shard))
         primary = topology.members.get(shard.primary)
@@ -385,10 +389,15 @@ class Election:
         self._verdict = verdict
         if self.state != ElectionState.WAITING:
             return []
+
+        # The voters still back our primary, so its refusal of our connection justifies no attempt.
         if verdict == "no":
             self._refused = False
-        if verdict == "yes" and before != "yes":  # the other candidates got a yes at the same time
-            self.wake_ms = max(self.wake_ms or 0, now_ms + self._rank()[0] * self.policy.turn_ms)
+
+        # The other candidates got a yes at the same time, so the turns count from now.
+        if verdict == "yes" and before != "yes":
+            rank, _ = self._rank()
+            self.wake_ms = max(self.wake_ms or 0, now_ms + rank * self.policy.turn_ms)
         return self._reevaluate(now_ms)
 
     def won(self, shard: ShardView, now_ms: int) -> list[Action]:
@@ -438,10 +447,12 @@ class Election:
 
     @property
     def _has_served_last(self) -> bool:
+        """Whether we were deposed by a successor that never served, so that our copy lacks nothing."""
         return self.copy.is_deposed and self.unused_epoch == self.shard.epoch
 
     @property
     def _floor(self) -> int:
+        """The highest known epoch of any shard, which a new epoch must exceed."""
         return 0 if self._topology is None else self._topology.epoch
 
     @property
@@ -483,28 +494,34 @@ class Election:
 
     def _detach(self, event: ElectionEvent) -> None:
         self._close_record("left the shard", event.now_ms)
+
         self.state = ElectionState.ALONE
         self.shard = NO_SHARD
         self.wake_ms = None
         self._followed = None
         self.copy.lose()
         self._refused = False
+
         self._actions.append(Detach())
 
     def _replicate(self, event: ElectionEvent) -> None:
         """Becomes a replica of the decided primary. Reconnects only if shard, primary or epoch changed."""
         shard = event.shard
+
+        # What we have noted against the previous primary says nothing about this one.
         if shard.epoch != self.shard.epoch or shard.id != self.shard.id:
             self._refused = False
             self._attempts = 0
             self._accusers = {}
         if self.is_candidate:
             self.why_not = ""
+
         self.copy.enter(shard.id)
         self.state = ElectionState.FOLLOWING
         self.shard = shard
         self.wake_ms = None
         self._ask_for_stream()
+
         if event.kind == "primary_down":
             self._consider(event)
 
@@ -519,14 +536,17 @@ class Election:
         self.shard = event.shard
         if event.kind == "refused":
             self._refused = True
+
         self.why_not = self._reason_to_stand_back()
         if self.why_not:
             return
+
         rank, rivals = self._rank()
         self.state = ElectionState.WAITING
         self.wake_ms = event.now_ms + rank * self.policy.turn_ms + self._backoff_ms()
         if not self.copy.is_current:  # the primary may be restarting, with more data than we have
             self.wake_ms += self.policy.return_wait_ms
+
         if self._record is None:
             reason = event.why if event.kind == "refused" else "dead by gossip"
             self._open_record(self.shard, reason, event.now_ms, rank, rivals)
@@ -542,9 +562,12 @@ class Election:
         """Returns how many usable replicas rank before us, and (id, offset, in sync) for all of them."""
         assert self._topology is not None
         in_sync = self.shard.in_sync
+
+        # The lowest tuple is the best candidate.
         mine = (self.member_id not in in_sync, self.last_choice, -self.copy.offset, self.member_id)
         if not self.copy.is_current:  # replicas that kept their memory rank first
             mine = (True, True, 1, self.member_id)
+
         rank = 0
         rivals: list[tuple[str, int, bool]] = []
         for sibling in self._topology.replicas_of(self.shard.id):
@@ -552,37 +575,47 @@ class Election:
             if sibling.id == self.member_id or not may_campaign:
                 continue
             rivals.append((sibling.id, sibling.offset, sibling.id in in_sync))
-            whole = sibling.offset >= 0 and (sibling.id in in_sync or not self.shard.quorum)
-            if whole and (sibling.id not in in_sync, sibling.last_choice, -sibling.offset, sibling.id) < mine:
+
+            theirs = (sibling.id not in in_sync, sibling.last_choice, -sibling.offset, sibling.id)
+            has_eligible_copy = sibling.offset >= 0 and (sibling.id in in_sync or not self.shard.quorum)
+            if has_eligible_copy and theirs < mine:
                 rank += 1
-            elif not self.copy.is_current and (_stored(sibling), self.member_id) > (
-                self.copy.stored,
-                sibling.id,
-            ):
-                rank += sibling.id in in_sync
+            elif not self.copy.is_current:
+                # The ids are crossed, so that the lower id wins a tie.
+                has_more_stored = (_stored(sibling), self.member_id) > (self.copy.stored, sibling.id)
+                if has_more_stored and sibling.id in in_sync:
+                    rank += 1
+
         return rank, tuple(rivals)
 
     def _rerank(self, event: ElectionEvent) -> None:
         """Updates our rank, as a better candidate may have failed. A new epoch ends the candidacy."""
-        if event.shard.epoch != self.shard.epoch or event.shard.primary != self.shard.primary:
+        if not self._has_same_primary(event.shard):
             self._close_record("somebody else was decided", event.now_ms)
             self._replicate(event)
             return
+
         self.shard = event.shard
         rank, _ = self._rank()
+        # After the first attempt, `wake_ms` includes the backoff, which a better rank must not shorten.
         if self._record is not None and rank < self._record.rank and self._attempts == 0:
             self._record.rank = rank
             self.wake_ms = min(self.wake_ms or event.now_ms, event.now_ms + rank * self.policy.turn_ms)
+
+    def _has_same_primary(self, shard: ShardView) -> bool:
+        """Whether `shard` still has the primary and the epoch that we want to replace."""
+        return shard.epoch == self.shard.epoch and shard.primary == self.shard.primary
 
     def _reconsider(self, event: ElectionEvent) -> None:
         """Cancels the candidacy because gossip shows a live primary.
 
         If this primary refused our connection, we still make one attempt.
         """
-        same = event.shard.epoch == self.shard.epoch and event.shard.primary == self.shard.primary
+        same = self._has_same_primary(event.shard)
         if same and self._refused:
             self.shard = event.shard
             return
+
         record = self._record
         last = self._called_off
         repeats_last = record and last and (record.epoch, record.attempts) == (last.epoch, 0)
@@ -590,6 +623,7 @@ class Election:
             self.failover_records.pop()  # a link that stays down must not push real elections out of the log
             self._record = None
         self._called_off = record
+
         outcome = "called off: the primary is there" if same else "somebody else was decided"
         self._close_record(outcome, event.now_ms)
         self._replicate(event)
@@ -607,12 +641,14 @@ class Election:
             self.why_not = f"this replica's snapshot may be old, and {', '.join(fresher)} may have newer data"
             self.wake_ms = event.now_ms + self.policy.turn_ms
             return
+
         if self._verdict != "yes":
             return  # `pre_voted` sets the timer again
 
         self.state = ElectionState.STANDING
         self._followed = None  # reconnect afterwards, even to the same primary
         self._attempts += 1
+
         if self._record.campaigned_ms < 0:
             self._record.campaigned_ms = event.now_ms
         self._record.attempts = self._attempts
@@ -621,6 +657,7 @@ class Election:
             self._record.silent_ms = event.now_ms - self.heard_ms
 
         self._actions.append(StopStream())
+        # The register then records our position, so that a fuller copy saves its data when it returns.
         fallback = self.copy.position if fresher else None
         change = promotion(self.member_id, self.shard, floor=self._floor, fallback=fallback)
         self._actions.append(Propose(self.shard.id, change))
@@ -645,6 +682,8 @@ class Election:
         self._refused = False  # a refused connection justifies only one attempt
         if self._record is not None:
             self._record.note_answer(event.why)
+
+        # During the vote we ignored the old primary's health. It may be back by now.
         if self._topology is not None:
             self._actions = self._reevaluate(event.now_ms)
         if self.state == ElectionState.WAITING:
@@ -654,8 +693,13 @@ class Election:
         """The delay before the next attempt; 0 before the first."""
         if self._attempts == 0:
             return 0
-        span_ms = min(self.policy.retry_cap_ms, self.policy.retry_floor_ms << min(self._attempts - 1, 16))
-        return 1 + round(span_ms * (0.5 + self.random.random() / 2))
+
+        doublings = min(self._attempts - 1, 16)
+        span_ms = min(self.policy.retry_cap_ms, self.policy.retry_floor_ms << doublings)
+
+        # A random share keeps two candidates from outbidding each other in step.
+        share = 0.5 + self.random.random() / 2
+        return 1 + round(span_ms * share)
 
     def _reevaluate(self, now_ms: int) -> list[Action]:
         """Returns the pending actions, followed by the actions that the current topology requires."""
@@ -666,7 +710,7 @@ class Election:
 
     def _yield_to_successor(self, event: ElectionEvent) -> None:
         """Ends our campaign if another primary or epoch was decided. The old primary's health is ignored."""
-        if event.shard.epoch != self.shard.epoch or event.shard.primary != self.shard.primary:
+        if not self._has_same_primary(event.shard):
             self._close_record("somebody else was decided", event.now_ms)
             self._replicate(event)
 
@@ -676,10 +720,13 @@ class Election:
         if event.shard.primary != self.member_id:
             self._step_down(event)
             return
+
+        # An operator's promotion (manual_failover.py) had no campaign that would have opened a record.
         needs_record = self.forced or not self.is_returning
         if needs_record and self._record is None:
             self._open_record(self.shard, FORCED, event.now_ms)
             self.failover_records[-1].campaigned_ms = event.now_ms
+
         self._record_win(event)
         self._lead(event.shard, deposed=self.shard.primary)
 
@@ -708,10 +755,13 @@ class Election:
         self.shard = event.shard
         self.copy.recall()
         self._returned_ms = event.now_ms
+
+        # A fallback in this epoch means that our predecessor has already waited for the other copies.
         is_new_primary = before.id == event.shard.id and before.primary != self.member_id
         self._is_wait_over = is_new_primary and event.shard.fallback[:1] == (event.shard.epoch,)
         self._attempts = 0
 
+        # A shard that was just founded for us has no data to look for, and needs no record.
         me = self._topology.members.get(self.member_id)
         joins = me is not None and me.shard_id != event.shard.id
         new_shard = joins and self.slotless and not self.copy.has_data
@@ -728,23 +778,27 @@ class Election:
     def _lead(self, shard: ShardView, deposed: str = "") -> None:
         self.deposed = "" if deposed == self.member_id else deposed
         self.leads_from_disk = not self.copy.is_current
+
         self.state = ElectionState.LEADING
         self.shard = shard
         self.wake_ms = None
         self.copy.lead(shard.id, shard.epoch)
+
         self.why_not = ""
         self._founded = ""
         self._followed = None
         self._refused = False
         self._attempts = 0
+
         self._actions.append(Lead(shard.id, shard.epoch))
 
     def _note_epoch(self, event: ElectionEvent) -> None:
         if event.shard.id == self.shard.id and event.shard.epoch < self.shard.epoch:
-            return
+            return  # a late result that a newer decision has superseded
         if event.shard.primary != self.member_id:
             self._step_down(event)  # our own proposal made a successor the primary
             return
+
         moved = (event.shard.id, event.shard.epoch) != (self.shard.id, self.shard.epoch)
         self.shard = event.shard
         if moved:
@@ -760,10 +814,12 @@ class Election:
         self._close_record("another member is the decided primary", event.now_ms)
         self._founded = ""
         self.why_not = ""
+
         counted_on = event.shard.quorum and self.member_id in event.shard.in_sync
         was_primary = self.leads or self.is_returning
         if was_primary and not counted_on:
             self.copy.depose()
+
         self._replicate(event)
 
     # -- the returning primary
@@ -778,6 +834,7 @@ class Election:
         )
 
     def _seek_successor(self, event: ElectionEvent) -> None:
+        """Proposes who leads after we have lost our memory, or waits for more news. See "Restarts" above."""
         assert self._topology is not None
         self.shard = event.shard
         members = self._topology.members
@@ -792,6 +849,7 @@ class Election:
         elif self.slotless and others:
             self.wake_ms = deadline_ms
             return
+
         known = [members[other] for other in others if other in members]
         there = [member for member in known if member.usable and member.shard_id == self.shard.id]
 
@@ -817,6 +875,8 @@ class Election:
         copies = {member.id: _stored(member) for member in there}
         copies |= {member.id: (self.shard.epoch, member.offset) for member in fuller}
         unheard = [other for other in others if other not in copies or not members[other].epoch_seen]
+
+        # Without `fsync`, or with empty disks, a member outside the set may have the fullest copy.
         set_has_data = max((self.copy.stored, *copies.values())) != NOTHING_STORED
         on_disks = self.shard.synced and set_has_data  # the disks have every acknowledged write
         if not on_disks and not self.slotless:
@@ -829,21 +889,27 @@ class Election:
         best = max(copies, key=lambda other: (copies[other], other), default="")
         successor_id = best if best and copies[best] > self.copy.stored else ""
         fullest = max((self.copy.stored, *copies.values()))
+
+        # A fuller copy that may not lead is waited for, so that an operator can promote it.
         unheard += [other for other, copy in barred.items() if copy > fullest and other not in unheard]
         if may_lack_writes and not late:  # those that cannot lead get the time to announce their last offset
             unheard += [member.id for member in fuller if member.id not in unheard]
 
-        # Find the members that are still worth waiting for.
+        # Find the members that are still worth waiting for. Only a recent copy with keys ends the wait early.
+        # With `quorum`, the in-sync set must also have some data.
         has_keys = bool(successor_id) or (self.copy.has_data and self.copy.has_keys())
         is_in_memory = bool(successor_id) and members[successor_id].offset >= 0
         is_recent = is_in_memory or (self.copy.has_data and not self.copy.may_be_old(self.shard))
         may_go_on = has_keys and (is_recent or self._is_wait_over)
         usable = self.slotless or (may_go_on and (set_has_data or not self.shard.quorum))
         awaited = self._awaited(unheard, event.now_ms, usable=usable)
+
         self.why_not = f"no current data, and {', '.join(awaited)} may have it" if late and awaited else ""
         if self.why_not and (reachable := [other for other in awaited if other in barred]):
             self.why_not += f"; {reachable[0]} is promoted only by CLUSTER FAILOVER FORCE on it"
 
+        # Before the deadline, an offset of -1 may only mean that a member has not announced its copy yet. So
+        # an empty primary does not conclude that its in-sync replicas are empty too.
         settled = not awaited if late else not unheard and (self.copy.has_data or not others)
         has_leader = bool(successor_id) or not self.copy.is_loading
         if settled and has_leader:
@@ -875,6 +941,8 @@ class Election:
         for member in self._topology.replicas_of(shard.id):
             if member.id in shard.in_sync or member.status == "left":
                 continue
+
+            # With `quorum`, only a member of the set announces an offset. So either its view or ours is old.
             believes_in_sync = shard.quorum and member.offset >= 0
             has_reported = member.usable and member.epoch_seen >= shard.epoch
             if not has_reported or believes_in_sync:
@@ -894,6 +962,8 @@ class Election:
         """The members in `unheard` that the shard still waits for. `usable`: a suitable copy exists."""
         if self.copy.has_acknowledged(self.shard, self.member_id):
             return []
+
+        # With `quorum`, a member of the set may have acknowledged writes, so no time limit applies to it.
         if usable or self._has_waited_for_copies(self._returned_ms, now_ms):
             return [other for other in unheard if self.shard.quorum and other in self.shard.in_sync]
         return unheard
@@ -963,18 +1033,22 @@ class Election:
         """Describes the acknowledged writes that our data may lack at promotion; '' for a current copy."""
         if self.copy.freshness is Freshness.EMPTY:
             return "" if self.slotless else "all earlier writes: this node had no copy of the shard"
+
         behind = f"any writes after offset {self.copy.offset}, acknowledged ones too"
         if generation(self.copy.epoch) < generation(record.new_epoch):
             # The lost majority may have changed the in-sync set or the primary, unknown to all survivors.
             return f"{behind}: the lost members may have gone on without this copy"
+
         if self.copy.has_acknowledged(self.shard, self.member_id) or self._has_served_last:
             return ""
         if not self.copy.is_current:
             return f"{behind}: no current copy was left in memory"
+
         appointed = record.campaigned_ms < 0
         needs_set = self.shard.quorum or appointed
         if needs_set and self.member_id not in self.shard.in_sync:
             return f"{behind}: this copy was not in sync"
+
         handed_over = appointed and record.reason not in (FORCED, RECOVERED)
         # A primary that hands over with its data keeps our link up until we have all of it.
         is_drained = self.copy.is_linked and (record.primary_offset >= 0 or bool(self.shard.successor))

@@ -49,13 +49,15 @@ class FailoverLog:
     def returned(self, member_id: str, dropped_bytes: int) -> None:
         """Records how many unreplicated bytes the old primary discarded when it returned as a replica."""
         won = [record for record in self._election.failover_records if record.won]
-        if won and won[-1].old_primary == member_id:
-            won[-1].discarded_bytes = dropped_bytes
-            if not dropped_bytes:
-                return
+        if not won or won[-1].old_primary != member_id:
+            return
+
+        record = won[-1]
+        record.discarded_bytes = dropped_bytes
+        if dropped_bytes:
             log.info(
                 "shard %s: %s came back and drops %d bytes of the stream that no other node has",
-                won[-1].shard_id,
+                record.shard_id,
                 member_id,
                 dropped_bytes,
             )

@@ -89,11 +89,13 @@ class FailoverRecord:
         if self.missing:
             given_up = f"; unreachable and given up: {', '.join(self.given_up)}" if self.given_up else ""
             return f"possibly {self.missing}{given_up}"
+
         known = self._known_loss
         if self.quorum:
             return "nothing acknowledged (quorum)" + (f"; unacknowledged: {known}" if known else "")
         if known:
             return known
+
         if self.campaigned_ms < 0 and self.reason not in (FORCED, RECOVERED):
             return "nothing: it handed over"
         if self.discarded_bytes == 0:
@@ -128,31 +130,26 @@ class FailoverRecord:
         yield "old-primary-offset", self.primary_offset
         yield "silent-ms", self.silent_ms
 
-        yield (
-            "accusers",
-            " ".join(f"{name}@{at_ms - self.noticed_ms:+d}ms" for name, at_ms in self.accusers.items()),
+        accusers = (f"{name}@{at_ms - self.noticed_ms:+d}ms" for name, at_ms in self.accusers.items())
+        rivals = (
+            f"{name}@{offset}{'' if in_sync else ' (not in sync)'}" for name, offset, in_sync in self.rivals
         )
+        yield "accusers", " ".join(accusers)
         yield "rank", self.rank
-        yield (
-            "rivals",
-            " ".join(
-                f"{name}@{offset}{'' if in_sync else ' (not in sync)'}"
-                for name, offset, in_sync in self.rivals
-            ),
-        )
+        yield "rivals", " ".join(rivals)
 
         yield "attempts", self.attempts
         yield "answers", " | ".join(self.answers)
         yield "accepted-by", " ".join(self.accepted_by)
 
+        # A successor that was handed the shard has not campaigned, and a loser has not served.
+        vote_began_ms = self.campaigned_ms if self.campaigned_ms >= 0 else self.noticed_ms
+        finished_ms = self.served_ms if self.served_ms >= 0 else self.ended_ms
         yield "suspected-for-ms", max(0, self.noticed_ms - first_ms)
         yield "waited-ms", _between(self.noticed_ms, self.campaigned_ms)
-        yield (
-            "voted-ms",
-            _between(self.campaigned_ms if self.campaigned_ms >= 0 else self.noticed_ms, self.decided_ms),
-        )
+        yield "voted-ms", _between(vote_began_ms, self.decided_ms)
         yield "served-after-ms", _between(self.decided_ms, self.served_ms)
-        yield "took-ms", _between(self.noticed_ms, self.served_ms if self.served_ms >= 0 else self.ended_ms)
+        yield "took-ms", _between(self.noticed_ms, finished_ms)
 
 
 def _between(begin_ms: int, end_ms: int) -> int:

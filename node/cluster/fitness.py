@@ -25,8 +25,10 @@ class Fitness:
         self._service = service
         self._config = config
         self._on_change = on_change
+
         self.data_disk = DiskHealth()
         self.tier_disk = DiskHealth(DISTRUST_MAX_MS)  # a replica reads little, so it soon looks healthy
+
         for name in ("replica-priority", "cluster-replica-no-failover"):
             config.after_change(name, self._reconsider_promotion)
         self._announce_promotable()

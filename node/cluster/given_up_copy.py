@@ -53,7 +53,10 @@ class GivenUpCopy:
         copy = self._copy
         if copy.is_loading:  # the end of the loading asks again
             return True
-        if not (copy.is_whole and copy.has_keys()) or self._saved == (copy.shard_id, copy.position):
+
+        has_keys = copy.is_whole and copy.has_keys()
+        is_saved = self._saved == (copy.shard_id, copy.position)
+        if not has_keys or is_saved:
             return False
 
         if not self._is_saving:
@@ -75,4 +78,6 @@ class GivenUpCopy:
                 self._saved = shard_id, position
         finally:
             self._is_saving = False
+
+        # After a failure too: the node then asks `holds_back` again, which begins the next attempt.
         self._on_saved()

@@ -56,6 +56,7 @@ def restore_choice(config: Config) -> ChosenKeyFile:
             raise StartError(
                 f"{error}. CONFIG SET chose this file: bring it back, or remove {choice.path}"
             ) from error
+
         config.set_many([(PARAMETER, chosen)])
     return choice
 
@@ -90,6 +91,7 @@ def share_gossip_keys(config: Config, service: Service, users: Users) -> None:
     def handover() -> Handover | None:
         if config.text(PARAMETER):  # the owner's key is never given away
             return None
+
         password = users.password_for_joining()
         is_guarded_by_certificates = not password and not config.integer("port")
         if password is None or is_guarded_by_certificates:
@@ -97,7 +99,9 @@ def share_gossip_keys(config: Config, service: Service, users: Users) -> None:
         return Handover(service.keyring, password, keep, is_own(users.member_login))
 
     service.handover = handover
-    if service.is_first_start and PARAMETER not in config.given and not gossip_key_file(config):
+
+    needs_key = service.is_first_start and PARAMETER not in config.given and not gossip_key_file(config)
+    if needs_key:
         try:
             keep(Keyring((secrets.token_bytes(KEY_BYTES),)))
         except OSError as error:
@@ -117,6 +121,8 @@ def watch_gossip_keys(config: Config, service: Service, choice: ChosenKeyFile) -
         keyring = _present_keys(config)
         if gossip_key_file(config) != file:
             _check_other_file(config, service, keyring)
+
+        # The choice is stored first, so a failure to store it leaves the keys as they are.
         choice.keep(config.text(PARAMETER))
         service.use_keys(keyring)
         file = gossip_key_file(config)
@@ -147,8 +153,10 @@ def take_sealing_step(config: Config, key: str, step: int) -> None:
         ValueError: the key is malformed, or this member has another one.
         OSError, SetError: it cannot be stored.
     """
+    # The key file before the first step, and after each. Its first line encrypts, and all are accepted.
     texts = ["none\n", f"none\n{key}\n", f"{key}\nnone\n", f"{key}\n"]
     keyrings = list(map(Keyring.parse, texts))
+
     present = _present_keys(config)
     if present not in keyrings:
         raise ValueError(f"this member already has another key, in {gossip_key_file(config)}")
@@ -195,6 +203,7 @@ class ChosenKeyFile:
                 f"{self.path} cannot be read ({error}), and it records which gossip keys CONFIG SET chose:"
                 f" remove it, and name the key file with --set {PARAMETER}=FILE"
             ) from error
+
         self._is_outdated = given != self._given
         if not self._is_outdated:
             self._kept = chosen
@@ -220,6 +229,7 @@ class ChosenKeyFile:
         chosen = str(Path(chosen).absolute()) if chosen else ""
         if chosen == self._kept:
             return
+
         try:
             replace_file(self.path, json.dumps({"given": self._given, "chosen": chosen}).encode())
         except OSError as error:
@@ -242,6 +252,7 @@ async def reload_on_hangup(
             if not gossip_key_file(config):
                 log.info("SIGHUP: nothing to reload, %s is not set", PARAMETER)
                 continue
+
             try:
                 service.use_keys(_present_keys(config))
             except ValueError as error:

@@ -55,6 +55,7 @@ class ClusterHealth:
         """Whether it also gets answers. The voters' messages may arrive at a member whose own do not."""
         if not self.reaches_majority:
             return False
+        # A member that is a majority by itself needs nobody's answer.
         if self.topology.voter_set.has_quorum({self.id}):
             return True
 
@@ -72,6 +73,7 @@ class ClusterHealth:
         """Whether the majority has been away for longer than a hiccup, or was never reached."""
         if self.reaches_majority:
             return False
+
         heard_ms = self.service.majority_heard_ms()
         is_overdue = self.service.now_ms() - heard_ms > self.node_timeout_ms
         return is_overdue or not heard_ms or bool(self.topology.replaced)
@@ -107,6 +109,8 @@ class ClusterHealth:
                 continue
 
             self._patient_until_ms[primary.id] = before.get(primary.id) or self._end_of_patience_ms(shard)
+
+            # There is no patience with a process that has ended, so find out whether it has.
             if primary.id not in before and not self.service.has_ended(primary.id):
                 self.service.check_port(primary.id)
 
@@ -114,6 +118,7 @@ class ClusterHealth:
         """No patience is used up while we await the majority. Call it a few times a second."""
         if not self._patient_until_ms or self.reaches_majority or self.is_cut_off:
             return
+
         for member_id in filter(self._is_patient_with, self._patient_until_ms):
             if (shard := self.topology.shard_led_by(member_id)) is not None:
                 self._patient_until_ms[member_id] = self._end_of_patience_ms(shard)
@@ -132,6 +137,7 @@ class ClusterHealth:
         Clients drop the connections to a failed node, and would send their unanswered writes again.
         """
         self.note_dead_primaries()  # a request may see a new topology before its watcher does
+
         members = (
             topology.members.get(each) for each in self._patient_until_ms if self._is_patient_with(each)
         )

@@ -48,12 +48,14 @@ class HotKeys:
     def tick(self, sampled_keys: Iterable[bytes]) -> None:
         """Processes the keys sampled in the last TICK_INTERVAL_MS, at most SAMPLED_KEYS_MAX."""
         counted = Counter(sampled_keys)
+
         for key in list(self._cold_ticks):
             ticks = 0 if counted[key] >= COLD else self._cold_ticks[key] + 1
             if ticks < COLD_TICKS:
                 self._cold_ticks[key] = ticks
             else:
                 del self._cold_ticks[key]
+
         for key, count in counted.items():
             fits = len(self) < KEYS_MAX and len(key) <= KEY_BYTES_MAX
             if count >= HOT and fits:
@@ -97,25 +99,30 @@ class HotKeyNews:
         """Samples reads and announces hot keys until cancelled."""
         tick_ms = 0
         while True:
-            if not self._keep_ms or not self._helpers:
+            if not self._keep_ms or not self._has_helpers:
                 self._rest()
+                # Nothing tells us of a new replica, so we poll for one. The parameter has an event.
                 with trio.move_on_after(TICK_INTERVAL_MS / 1000 if self._keep_ms else float("inf")):
                     self._wanted = trio.Event()
                     await self._wanted.wait()
                 continue
+
             now_ms = boottime_ms()
             if now_ms - tick_ms >= TICK_INTERVAL_MS:
                 tick_ms = now_ms
                 self.keys.tick(self._engine.observer.sample_keys(SAMPLED_KEYS_MAX))
+
+            # The announcement travels in the stream, so a replica that reads it has all earlier writes.
             if self.keys:
                 word = hot_word(list(self.keys), self._engine.now_ms, self._keep_ms)
                 self._engine.effects.append(0, [b"PING", word])
                 self._replication.pump.interrupt()
+
             pause_ms = max(PAUSE_MS_MIN, self._keep_ms // WORDS) if self.keys else TICK_INTERVAL_MS
             await trio.sleep(min(TICK_INTERVAL_MS, pause_ms) / 1000)
 
     @property
-    def _helpers(self) -> bool:
+    def _has_helpers(self) -> bool:
         attached = self._replication.feeder.source.attached()
         return self._serves() and any(True for _ in attached)
 

@@ -146,6 +146,7 @@ class InSync:
         """
         self.decided = tuple(in_sync)
         self._proposed = self._awaited = frozenset()
+
         for member_id in {*self._members, *self.decided} - {self.member_id}:
             self._members.setdefault(member_id, _Judged(since_ms=now_ms))
             self._happens(member_id, "decided_in" if member_id in self.decided else "decided_out")
@@ -170,31 +171,12 @@ class InSync:
         self._stream.note(offset, now_ms, keep_ms=max(ASYNC_LEAVE_MS, self.bound_ms))
 
         for member_id in {*copies, *self._members} - {self.member_id}:
-            judged = self._members.setdefault(member_id, _Judged())
-            copy = copies.get(member_id)
-            member = judged.state in (Standing.IN, Standing.LATE, Standing.OVERDUE)
-            if self.quorum:
-                due = judged.due_offset if member else max(self.committed, self.began_offset)
-            else:
-                due = self._async_due(member_id, copy, offset, now_ms)
-
-            if copy is not None and copy.usable and copy.ack_offset >= due:
-                self._happens(member_id, "keeps_up")
-                judged.due_offset = offset
-                judged.since_ms = now_ms
-                judged.sure = True
-                if member and self.quorum and copy.ack_offset < offset:
-                    self._happens(member_id, "lags")  # the timeout for the newer writes starts now
-                continue
-
-            self._happens(member_id, "lags")
-            missed = copy is None and member_id == self.deposed and not judged.sure
-            is_gone = missed or member_id in dead
-            if is_gone or now_ms - judged.since_ms >= self.bound_ms:
-                self._happens(member_id, "time_up")
+            self._judge(member_id, copies.get(member_id), offset, now_ms, is_dead=member_id in dead)
 
         for member_id in [name for name, each in self._members.items() if each.state == Standing.OUTSIDE]:
             del self._members[member_id]
+
+        # Time without a link does not prove that a slow replica keeps up.
         for member_id in self._lagged_ms.keys() - copies.keys():
             self._lagged_ms[member_id] = now_ms
 
@@ -202,31 +184,67 @@ class InSync:
         offsets = {name: copy.ack_offset for name, copy in copies.items() if name in self.decided}
         self._slow.note(offsets if self.quorum else {}, self._replicas_needed, now_ms)
 
+    def _judge(self, member_id: str, copy: Copy | None, offset: int, now_ms: int, *, is_dead: bool) -> None:
+        """Updates the state of one replica. `copy` is None if it does not receive the stream."""
+        judged = self._members.setdefault(member_id, _Judged())
+        is_member = judged.state in (Standing.IN, Standing.LATE, Standing.OVERDUE)
+        if not self.quorum:
+            due = self._async_due(member_id, copy, offset, now_ms)
+        elif is_member:
+            due = judged.due_offset
+        else:  # it needs every write that may have been acknowledged, also by earlier primaries
+            due = max(self.committed, self.began_offset)
+
+        if copy is not None and copy.usable and copy.ack_offset >= due:
+            self._happens(member_id, "keeps_up")
+            judged.due_offset = offset
+            judged.since_ms = now_ms
+            judged.sure = True
+            if is_member and self.quorum and copy.ack_offset < offset:
+                self._happens(member_id, "lags")  # the timeout for the newer writes starts now
+            return
+
+        self._happens(member_id, "lags")
+
+        # A deposed primary that has not come back is probably dead, so writes do not wait out its timeout.
+        is_deposed_and_absent = copy is None and member_id == self.deposed and not judged.sure
+        is_gone = is_deposed_and_absent or is_dead
+        if is_gone or now_ms - judged.since_ms >= self.bound_ms:
+            self._happens(member_id, "time_up")
+
     def _async_due(self, member_id: str, copy: Copy | None, offset: int, now_ms: int) -> int:
         """The offset that a replica needs to stay in the set with `async`, or to enter it."""
         is_member = member_id in self.decided
         due = self._stream.at(now_ms - (ASYNC_LEAVE_MS if is_member else ASYNC_JOIN_MS))
+
+        # A full sync makes any replica look fresh. So one that has lagged must keep up for a while, or have
+        # the whole stream.
         if copy is not None and copy.usable and copy.ack_offset < due:
             self._lagged_ms[member_id] = now_ms
         elif copy is not None and member_id in self._lagged_ms:
             has_kept_up = now_ms - self._lagged_ms[member_id] >= ASYNC_LEAVE_MS
             if has_kept_up or copy.ack_offset >= offset:
                 del self._lagged_ms[member_id]
+
         return offset if member_id in self._lagged_ms else due
 
     def _await_near_ones(self, copies: Mapping[str, Copy], now_ms: int) -> None:
-        self._outside_since_ms = since_ms = {
+        """Lets commits wait for a moment for the replicas that are nearly in sync, so that they can join."""
+        since_ms = {
             name: self._outside_since_ms.get(name, now_ms)
             for name, copy in copies.items()
             if copy.usable and name not in self.decided
         }
+        self._outside_since_ms = since_ms
+
         near_offset = self._stream.at(now_ms - int(NEAR_BOUNDS * self.bound_ms))
         awaited = set()
         for name, began_ms in since_ms.items():
             bounds = (now_ms - began_ms) / self.bound_ms
+            is_near = copies[name].ack_offset >= near_offset
             if name in self._awaited and bounds < AWAIT_BOUNDS:
                 awaited.add(name)
-            elif bounds >= REST_BOUNDS and copies[name].ack_offset >= near_offset:
+            elif bounds >= REST_BOUNDS and is_near:
                 awaited.add(name)
                 since_ms[name] = now_ms
         self._awaited = frozenset(awaited)
@@ -282,6 +300,9 @@ class InSync:
         """The set to propose, with this primary first. It equals the decided set if no change is needed."""
         staying = self._staying()
         sure = {name for name in staying if self._members[name].sure}
+
+        # Only those that have kept up in this epoch count, because the others may be dead. If enough of them
+        # are fast, the slow ones go. If too few are left, even the overdue ones stay.
         if len(sure - self._slow.found) >= self._replicas_needed:
             staying -= self._slow.found
         elif self.quorum and 1 + len(sure) < self.copies_min:
@@ -315,6 +336,8 @@ class InSync:
             return ""
         if len(self.decided) < self.copies_min:
             return f"the in-sync set has {len(self.decided)} of {self.copies_min} copies (write-quorum)"
+
+        # An overdue member blocks writes for good only if the set cannot do without it.
         overdue = sorted(
             name
             for name, each in self._members.items()

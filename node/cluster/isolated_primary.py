@@ -39,9 +39,11 @@ class IsolatedPrimary:
         unlinked = self._unlinked()
         since_ms = {each.id: self._unlinked_since_ms.get(each.id, now_ms) for each in unlinked}
         self._unlinked_since_ms = since_ms
+
         due_ms = now_ms - TIMEOUT_LEASES * node.service.config.lease_ms
         able = [each for each in unlinked if each.status == "alive" and each.promotable]
         successors = [each for each in able if since_ms[each.id] <= due_ms]
+
         for member in unlinked:
             node.service.report_broken(member.id)  # starts direct and indirect probes
         if successors:
@@ -56,6 +58,7 @@ class IsolatedPrimary:
         blocking = node.durability.blocking_copies
         if not blocking or self._stepping_down or not node.serving.has_lease:
             return []
+
         attached = {replica.member_id for replica in node.replication.feeder.source.attached()}
         return [
             member
@@ -68,6 +71,7 @@ class IsolatedPrimary:
         log.warning(
             "shard %s: in-sync replicas cannot reach this primary; handing over to %s", shard.id, successor
         )
+
         change = step_down_change(node.id, successor, shard, floor=node.topology.epoch, with_data=True)
         try:
             await node.service.propose(shard_register(shard.id), change, half_way=self._release_lease)

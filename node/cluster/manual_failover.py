@@ -43,12 +43,15 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
     if not mode:
         await role.service.propose(shard_register(shard.id), nomination(role.id, shard))
         return
+
     if asks_first and await _ask_to_hand_over(role):
         return
 
+    # The shard may have changed while we waited for a handover.
     shard = role.election.shard
     takeover = mode == "takeover"
     floor = role.topology.epoch
+
     has_data = role.copy.has_data or (takeover and role.copy.has_keys())
     if not (has_data and role.replication.copy.is_whole):
         holders = _who_has_data(role, shard.id) if takeover else []
@@ -56,11 +59,14 @@ async def fail_over(role: ShardRole, mode: str, *, asks_first: bool = False) -> 
             others = f"; {', '.join(holders)} does" if holders else ""
             raise CommandError(f"ERR this node holds no complete copy of its shard's data{others}")
 
-    fallback = None if role.copy.is_current and role.copy.epoch == shard.epoch else role.copy.position
+    # For an old copy the register records the position, so that a fuller one saves its data when it returns.
+    is_up_to_date = role.copy.is_current and role.copy.epoch == shard.epoch
+    fallback = None if is_up_to_date else role.copy.position
     change = promotion(role.id, shard, floor=floor, force=True, takeover=takeover, fallback=fallback)
     if shard.primary == role.id:  # a returning primary: replicas would refuse it in the old epoch
         change = renewal(role.id, shard, floor=floor, fallback=fallback)
 
+    # As in a campaign, the old primary's stream stops before the proposal to replace it.
     role.replication.stop_replicating()
     role.election.forced = True
     try:

@@ -121,25 +121,34 @@ class MessageLinks:
     def _pass_on(self, nursery: trio.Nursery) -> None:
         for_members, for_shard = self._pubsub.take_outgoing()
         topology = self._service.client_topology  # a removed node still has clients, and uses its last map
+
         if for_members:
-            if self._linked is None or self._linked[0] is not topology:
-                self._linked = topology, self._links_to(topology.members.values(), nursery)
-            published = _Published(for_members, time.monotonic())
-            for link in self._linked[1]:
-                link.publish(published)
-            if (stand_in := self._stand_in()) is not None:
-                for link in self._links_to([stand_in], nursery):
-                    link.send(_for_routers(for_members))
+            self._publish(for_members, topology, nursery)
+
         if for_shard and (shard_id := self._service.topology.members[self._service.id].shard_id):
             in_shard = (each for each in topology.members.values() if each.shard_id == shard_id)
             for link in self._links_to(in_shard, nursery):
                 link.send(for_shard)
+
+    def _publish(self, relays: bytes, topology: Topology, nursery: trio.Nursery) -> None:
+        # This runs after every turn with a PUBLISH, so the members are walked only once for each topology.
+        if self._linked is None or self._linked[0] is not topology:
+            self._linked = topology, self._links_to(topology.members.values(), nursery)
+
+        published = _Published(relays, time.monotonic())
+        for link in self._linked[1]:
+            link.publish(published)
+
+        if (stand_in := self._stand_in()) is not None:
+            for link in self._links_to([stand_in], nursery):
+                link.send(_for_routers(relays))
 
     def _links_to(self, members: Iterable[MemberView], nursery: trio.Nursery) -> list[_Link]:
         """The links to the other nodes among them. A router needs none: a proxy subscribes at the nodes."""
         nodes = [
             each for each in members if each.kind == "node" and each.usable and each.id != self._service.id
         ]
+
         for member in nodes:
             if member.id not in self._links:
                 self._links[member.id] = _Link(member, self._greeting)
@@ -166,11 +175,14 @@ class MessageLinks:
             if was_primary and not is_primary:
                 announce_handover(self._pump.sessions.values())
             was_primary = is_primary
+
+            # The next message opens a new link, if the member is usable by then.
             for member_id, link in list(self._links.items()):
                 member = topology.members.get(member_id)
                 if member is None or not member.usable or member_address(member) != link.address:
                     self._links.pop(member_id).end()
                     self._linked = None
+
             self._pubsub.keep_shard_channels(_served(self._engine, topology, self._service.id))
             topology = await self._service.wait_changed(topology.version)
 
@@ -194,12 +206,14 @@ class _Link:
     def __init__(self, member: MemberView, greeting: Callable[[], bytes]) -> None:
         self._greeting = greeting
         self.address = member_address(member)
+
         self._waiting: list[bytes | memoryview] = []  # a long script's messages are shared by all links
         self._waiting_bytes = 0
         self._woken = trio.Event()
         self._scope = trio.CancelScope()
         self._dropping = False  # the queue has overflowed, and the log has said so
         self._idle: MemberConnection | None = None  # the connection, while nothing waits to be sent
+
         self._kept: list[_Published] | None = None  # None: the member is not known to be quiet
         self._kept_bytes = 0
         self._probed = (0, 0)  # the number and the size of the kept messages from before an open probe
@@ -209,10 +223,13 @@ class _Link:
         if self._kept is None:
             self.send(published.relays)
             return
+
         self._kept.append(published)
         self._kept_bytes += len(published.relays) + KEPT_OVERHEAD_BYTES
         if self._kept_bytes < PROBE_BYTES:
             return
+
+        # One probe is open at a time. Its `quiet` proves only the messages before it unwanted.
         if not any(self._probed):
             self._probed = len(self._kept), self._kept_bytes
             self.send(_PROBE)
@@ -229,9 +246,12 @@ class _Link:
         """Ends the keeping."""
         kept = self._kept
         now_s = time.monotonic()
+
         self._kept = None
         self._kept_bytes = 0
         self._probed = (0, 0)
+
+        # The age of 0 at the end is for the messages that follow, which carry none of their own.
         if kept:
             aged = (part for each in kept for part in (_age(now_s - each.at_s), each.relays))
             self._queue([*aged, _age(0)])
@@ -242,11 +262,14 @@ class _Link:
         if self._idle is not None:
             with suppress(OSError):  # the task meets it again, and reports it
                 sent_bytes = self._idle.send_at_once(data)
+
         if sent_bytes < len(data):
             self._queue([memoryview(data)[sent_bytes:] if sent_bytes else data])
 
     def _queue(self, parts: list[bytes | memoryview]) -> None:
+        # A direct send would overtake what is queued.
         self._idle = None
+
         if self._waiting_bytes > WAITING_BYTES_MAX:
             if not self._dropping:
                 log.warning(
@@ -254,6 +277,7 @@ class _Link:
                 )
             self._dropping = True
             return
+
         self._waiting += parts
         # One long script does not make the member slow, so the messages behind its own must still pass.
         self._waiting_bytes += min(sum(map(len, parts)), WAITING_BYTES_MAX // 2)
@@ -267,6 +291,7 @@ class _Link:
         with self._scope:
             while True:
                 await self._woken.wait()
+
                 pause_s = PAUSE_S
                 try:
                     pause_s = await self._connect()
@@ -276,6 +301,8 @@ class _Link:
                         *self.address,
                         str(group.exceptions[0]) or "it is silent",
                     )
+
+                # Pub/sub delivers at most once, so what is queued now or during the pause is dropped.
                 self._take()
                 if self._kept is not None:  # it may have missed `listens`, so it connects again at once
                     self._send_kept()
@@ -286,6 +313,7 @@ class _Link:
     async def _connect(self) -> float:
         with trio.fail_after(DIAL_S), resolving(self.address.host):
             plain = (await trio.open_tcp_stream(*self.address)).socket
+
         with plain:
             context = present_context()
             tls = None if context is None else TlsStream(context, plain.fileno())
@@ -302,10 +330,10 @@ class _Link:
             await connection.begin()
             await connection.send(greeting)
 
+            # CLIENT SETNAME and RELAY get one line each, and a login gets one more.
+            line_count = 2 if greeting is _GREETING else 3
             answer = b""
-            while (
-                answer.count(b"\n") < (2 if greeting is _GREETING else 3) and len(answer) < ANSWER_BYTES_MAX
-            ):
+            while answer.count(b"\n") < line_count and len(answer) < ANSWER_BYTES_MAX:
                 more = await connection.receive()
                 if not more:
                     raise trio.BrokenResourceError("it closed the link")
@@ -319,6 +347,7 @@ class _Link:
             if not answer.endswith(b"+OK\r\n"):
                 log.info("cannot relay messages to %s:%d: it answers %.100r", *self.address, answer)
                 return REFUSED_PAUSE_S
+
             await connection.send(_NO_REPLIES + _PROBE)
 
         async with trio.open_nursery() as nursery:
@@ -328,18 +357,22 @@ class _Link:
                 for piece in _in_pieces(self._take()):
                     await connection.send(piece)
                     await trio.lowlevel.checkpoint()
+
+                # From now on `send` writes to the socket itself.
                 if not self._waiting:
                     self._idle = connection
 
     async def _read_notices(self, connection: MemberConnection) -> None:
         rest = b""
         while more := await connection.receive():
-            *lines, rest = (rest + more)[-ANSWER_BYTES_MAX:].split(b"\n")
+            received = (rest + more)[-ANSWER_BYTES_MAX:]
+            *lines, rest = received.split(b"\n")
             for line in lines:
                 if line + b"\n" == QUIET_NOTICE:
                     self._on_quiet()
                 else:
                     self._send_kept()
+
         raise trio.BrokenResourceError("it closed the link")
 
     def _take(self) -> list[bytes | memoryview]:
@@ -360,6 +393,7 @@ def _in_pieces(parts: list[bytes | memoryview]) -> Iterator[bytes]:
             if len(piece) >= PIECE_BYTES:
                 yield bytes(piece)
                 piece.clear()
+
     if piece:
         yield bytes(piece)
 

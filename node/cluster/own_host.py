@@ -36,6 +36,7 @@ def has_outsider(members: Iterable[MemberView], siblings: Siblings) -> bool:
     for member in members:
         if member.status == "left" or is_loopback(member.host):
             continue
+
         # The first of several routers has its name from the shared port, as its bus port has.
         ports = (member.port, member.bus_port - BUS_OFFSET)
         is_sibling = any(siblings.has(member.kind, port) for port in ports) and _is_ours(member.host)
@@ -60,14 +61,18 @@ class OwnHost:
         self._config = config
         self._service = service
         self._meeting_count = 0
+
         self._for_clients = addresses_to_bind(config)
         self._for_members = addresses_for_members(config)
         self._is_hidden = self._for_members == [LOOPBACK]
+
+        # There is a choice only if we listen on the loopback address and on another one.
         bound = {*self._for_clients, *self._for_members}
         has_both = "0.0.0.0" in bound or (LOOPBACK in bound and len(bound) > 1)
         self._siblings = Siblings.of(config) if has_both and all(map(is_address, bound)) else None
         if self._siblings is not None:
             DIALLED.find = self._host_for
+
         if host := self.chosen():
             service.core.update_meta(replace(service.core.meta, host=host), service.now_ms())
 
@@ -79,6 +84,7 @@ class OwnHost:
             return LOOPBACK
         if self._config.text("cluster-announce-ip"):
             return ""
+
         others = (each for each in self._service.topology.members.values() if each.id != self._service.id)
         is_called = self._meeting_count or has_outsider(others, self._siblings)
         return _outward(self._for_members) if is_called else LOOPBACK
@@ -113,14 +119,17 @@ class OwnHost:
         is_direct = session is not None and not is_channel_fd(session.fd)
         if self._is_hidden and session is not None and is_direct and self._may_call_members(session):
             return LOOPBACK  # only there do the members listen
+
         if announced := self._config.text("cluster-announce-ip"):
             return announced if self._is_hidden else LOOPBACK
+
         if session is None or not is_direct:  # only the router knows what that client dialled
             try:
                 return _outward(self._for_clients)
             except OSError as error:
                 log.warning("cannot look up this machine's address for a client: %s", error)
                 return LOOPBACK
+
         host, _ = split_address(session.local_address)
         return host if is_address(host) and not is_loopback(host) else LOOPBACK
 

@@ -50,7 +50,8 @@ class Patience:
 
     def note_candidacy(self, epoch: int | None) -> None:
         """Notes the epoch whose primary we want to replace, or None. Each candidacy has its own patience."""
-        if epoch is None or self._epoch not in (None, epoch):
+        is_another_candidacy = self._epoch not in (None, epoch)
+        if epoch is None or is_another_candidacy:
             self._reset()
         self._epoch = epoch
 
@@ -67,7 +68,10 @@ class Patience:
         """
         if verdict == "no":
             self._reset()
-        if verdict == "yes" and self.wake_ms is not None:
+
+        # A step counts only if it began and ended with a yes.
+        had_yes = self.wake_ms is not None
+        if verdict == "yes" and had_yes:
             self._waited_ms += min(now_ms - self._judged_ms, STEP_MS_MAX)
         self._judged_ms = now_ms
         self.wake_ms = None

@@ -96,6 +96,7 @@ class PlannedFailover:
         self._on_end = on_end
         self._shard = shard
         self._successor = shard.successor
+
         self._line: PeerConnection | None = None  # the connection to the successor
         self._routers = RelayingRouters(node)
         self._began_ms = node.service.now_ms()
@@ -110,15 +111,20 @@ class PlannedFailover:
             await self._approach()
             decided = await self._decide()
             decided_ms = self._node.service.now_ms()
+
+            # Clients stay held until the successor leads. A slow failover so far gives it more time.
             limit_ms = min(STEP_MS, SUCCESSOR_LEADS_MS + decided_ms - self._began_ms)
             await self._node.background_jobs.within(limit_ms, self._until_it_leads())
+
             self._notify_replicas()
             self._on_decided(decided)
             self._log(decided_ms)
         except SetOutdated:
             log.info("shard %s: handing over starts again after a vote on the in-sync set", self._shard.id)
         except NotReady as error:
-            if self._paused_ms or self._halted_ms == self._node.engine.halted_ms:
+            # If a long request of ours has used up the time, the successor is not to blame.
+            has_halted = self._halted_ms != self._node.engine.halted_ms
+            if self._paused_ms or not has_halted:
                 await self._withdraw(str(error))
             else:
                 log.info("shard %s: handing over starts again after a long request", self._shard.id)
@@ -138,10 +144,13 @@ class PlannedFailover:
         node = self._node
         if self._successor not in self._shard.in_sync:
             raise NotReady("it is not in sync")
+
+        # After one long request another may follow and outlast our time limits, so clients are held at once.
         has_halted = recent_halt_ms(node.engine, self._began_ms)
         await self._routers.connect()
         if has_halted:
             await self._hold_clients()
+
         await self._catch_up()  # first, because a login at a frozen successor would take the whole limit
         try:
             self._line = await dial_within(node, self._successor, STEP_MS)
@@ -185,6 +194,8 @@ class PlannedFailover:
             node.serving.refuses_relays = True
             await self._routers.drain()
             await run_received(node.engine, node.replication.pump, node.background_jobs, RECEIVED_MS)
+
+        # Another primary may have been decided during those waits.
         self._require_lead()
         node.serving.handing_over = True
         self._paused_ms = self._paused_ms or node.service.now_ms()
@@ -202,6 +213,7 @@ class PlannedFailover:
         decided: list[ShardView] = []
 
         async def propose() -> None:
+            # `_let_go` runs between the two phases of the vote. A repeated vote finds that done.
             half_way = None if self._drained_ms else self._let_go
             data = await node.service.propose(
                 shard_register(shard.id), change, timeout_ms=VOTES_MS, half_way=half_way
@@ -211,10 +223,14 @@ class PlannedFailover:
         for votes_left in reversed(range(VOTES_MAX)):
             if decided or not node.service.can_propose:
                 break
-            disk_ms = max(DISK_MS, min(WRITES_PER_VOTE * node.service.core.last_write_ms, 2 * VOTES_MS))
+
+            # A slow disk gets more time, so that it does not count as broken.
+            writes_ms = WRITES_PER_VOTE * node.service.core.last_write_ms
+            disk_ms = max(DISK_MS, min(writes_ms, 2 * VOTES_MS))
             try:
                 await node.background_jobs.within(VOTES_MS + disk_ms, propose())
             except NoMajority as error:
+                # Once the lease is released the vote may have won, and writes that we took now would be lost.
                 may_ask_again = votes_left and self._drained_ms and self._is_usable(self._successor)
                 if not may_ask_again:
                     raise
@@ -223,12 +239,15 @@ class PlannedFailover:
             is_still_draining = self._paused_ms and not self._drained_ms
             if is_still_draining and node.service.can_propose:
                 raise NotReady("it did not get the last writes in time")
+
+        # Without a decision by now, our state file cannot be written, or its disk hangs.
         return decided[0] if decided else await self._let_successor_propose()
 
     async def _let_successor_propose(self) -> ShardView:
         node = self._node
         self._retry_ms = RETRY_WITHOUT_DISK_MS
         await self._let_go()
+
         if not await node.background_jobs.within(VOTES_MAX * VOTES_MS, self._until_forced()):
             raise NotReady("this node cannot write its state file, and the successor was not elected in time")
         return node.topology.shards[self._shard.id]
@@ -237,10 +256,13 @@ class PlannedFailover:
         node = self._node
         line = self._line
         assert line is not None
+
         try:
             answer = await line.ask(FORCE, b"\r\n")
         except OSError as error:
             answer = f"-{error}".encode()
+
+        # The topology comes first, because the successor may have won although its answer was lost.
         while node.topology.shards[self._shard.id].primary == node.id:
             if not answer.startswith(b"+"):
                 raise NotReady(f"it does not take over: {answer[1:].strip().decode('utf-8', 'replace')}")
@@ -261,10 +283,13 @@ class PlannedFailover:
         await self._hold_clients()
         node.replication.feeder.seal()
         await self._catch_up()
+
+        # Writes that have run must be acknowledged under our lease, or their clients get UNKNOWN.
         is_confirmed = await node.background_jobs.within(STEP_MS, self._until_confirmed())
         if not is_confirmed and node.service.can_propose:  # write-quorum-timeout-ms may exceed STEP_MS
             raise SetOutdated
         await node.background_jobs.within(LOG_MS, self._until_recorded())
+
         self._drained_ms = node.service.now_ms()
         node.service.release_lease()
 
@@ -287,6 +312,7 @@ class PlannedFailover:
         while node.durability.expects_commit:
             if not self._is_there(self._successor):
                 raise NotReady("it has disconnected, or does not answer")
+
             self._require_current_set()
             if node.durability.awaits_vote:  # which we cannot propose
                 return

@@ -1,7 +1,8 @@
 """Keeps a proxy's late writes from running after their clients have given up.
 
-In a cut, a write waits in the network, or here for a lease. Its client times out, closes and sends it again.
-Only the router knows that, and it cannot take back what it has sent on a connection that others share.
+In a network partition, a write waits in the network, or here for a lease. Its client times out, closes and
+sends it again. Only the router knows that, and it cannot take back what it has sent on a connection that
+others share.
 
 So after such trouble the node fences the connection: it refuses what arrives, until the router has seen the
 first refusal. The router then sends again what clients still wait for. A needless fence costs a round trip.
@@ -53,15 +54,19 @@ class ProxyConnections:
 
     def add_lent(self, session: Session, router_id: bytes, token: bytes) -> None:
         """HELLO ROUTER LENT."""
+        # Ended sessions are swept out only once they outnumber the others, so a sweep is rare.
         if len(self._lenders) > 2 * len(self._sessions):
             self._lenders = {key: each for key, each in self._lenders.items() if key in self._sessions}
+
         self._lenders[session.id] = router_id[:WORD_BYTES_MAX].decode("latin-1")
         self._add_token(session, token)
 
     def _add_token(self, session: Session, token: bytes) -> None:
+        # The same sweep. It keeps one token for each session, however many a client has sent.
         if len(self._by_token) > 2 * len(self._sessions):
             newest = {key: each for each, key in self._by_token.items() if key in self._sessions}
             self._by_token = {each: key for key, each in newest.items()}
+
         self._by_token[token[:WORD_BYTES_MAX]] = session.id
         keep_replies(session)
 
@@ -76,6 +81,7 @@ class ProxyConnections:
             for each in topology.members.values()
             if each.kind == "router" and each.status != "alive"
         }
+
         if routers := {router_id for router_id, _, _ in self._unheard - before}:
             for session_id, router_id in self._lenders.items():
                 if router_id in routers and session_id in self._sessions:

@@ -36,11 +36,13 @@ def data_copy(role: ShardRole) -> DataCopy:
     election = role.election
     keyspace = role.engine.keyspace
     epoch, offset = role.copy.position
+    key_count = sum(map(keyspace.size, range(keyspace.shown_count))) if role.replication.copy.is_whole else 0
+
     return DataCopy(
         election.shard.id,
         epoch,
         offset,
-        sum(map(keyspace.size, range(keyspace.shown_count))) if role.replication.copy.is_whole else 0,
+        key_count,
         from_disk=role.copy.stored != NOTHING_STORED,
         loading=role.copy.is_loading,
         copies_min=role.durability.copies_min if role.durability.quorum_wanted else 1,
@@ -56,11 +58,13 @@ def enter_recovered(member: ClusterHealth, order: RecoveryOrder) -> None:
     service = member.service
     recovery = order.recovery
     if service.cluster_id == recovery.cluster_id:
-        return
+        return  # a second run finishes the first, and repeats its order
+
     if service.cluster_id not in recovery.predecessors or service.id not in recovery.survivors:
         raise ChangeRefused("not applied: the recovery was planned for another cluster or other members")
     if member.reaches_majority and not order.begun:
         raise ChangeRefused("not applied: this member reaches a majority of the voters")
+
     log.warning(
         "recovery: leaving cluster %s for cluster %s, with %d survivors",
         service.cluster_id,
@@ -68,6 +72,7 @@ def enter_recovered(member: ClusterHealth, order: RecoveryOrder) -> None:
         len(recovery.survivors),
     )
     service.enter_recovered(order.records, order.decided, recovery.cluster_id)
+
     if isinstance(member, ShardRole):
         member.replication.feeder.drop_all("this node has entered a recovered cluster")
         member.observe()

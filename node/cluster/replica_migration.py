@@ -75,13 +75,16 @@ class ReplicaMigration:
 
     def tick(self, topology: Topology, member_id: str, barrier: int, now_ms: int) -> str:
         """Returns the primary to move to now, or ''. The destination must be unchanged for WAIT_MS."""
+        # `destination` walks all shards, so its answer "stay" is kept until the topology changes.
         if self._last_topology == (topology.version, barrier) and not self._wanted:
             return ""
         self._last_topology = (topology.version, barrier)
+
         wanted = destination(topology, member_id, barrier)
         if wanted != self._wanted:
             self._wanted = wanted
             self._since_ms = now_ms
+
         if not wanted or now_ms - self._since_ms < WAIT_MS:
             return ""
         self._since_ms = now_ms  # if the move fails, retry after another wait

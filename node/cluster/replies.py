@@ -156,6 +156,8 @@ def slots_reply(topology: Topology, preferred: str = "ip", *, secure: bool = Fal
         primary = topology.primary_of(shard_id)
         if primary is None:
             continue  # gossip has not delivered the primary's address yet
+
+        # A replica announces an offset of -1 while it has no eligible copy.
         replicas = (replica for replica in topology.replicas_of(shard_id) if replica.offset >= 0)
         readable = [primary, *(replica for replica in replicas if replica.usable)]
         reply.append([first, last, *(_place(each, preferred, secure=secure) for each in readable)])
@@ -187,8 +189,11 @@ def shards_reply(topology: Topology, me: str, preferred: str = "ip") -> Reply:
     for member in shown_members(topology, me):
         if member.kind == "node":
             members.setdefault(shard_id_of(topology, member.id), []).append(member)
+
+    # Shards are in the order of their slots, and those without any come last.
     unowned = ((SLOT_COUNT, SLOT_COUNT),)
     order = sorted(members, key=lambda shard_id: (topology.ranges_of(shard_id) or unowned, shard_id))
+
     return [
         {
             b"slots": [slot for pair in topology.ranges_of(shard_id) for slot in pair],
@@ -211,8 +216,10 @@ def _member(topology: Topology, member: MemberView, preferred: str) -> Mapping[b
         health = b"loading"
     else:
         health = b"online"
+
     return {
         b"id": member.id.encode(),
+        # A member with only a TLS port announces that as both.
         **({b"port": member.port} if member.port != member.tls_port else {}),
         **({b"tls-port": member.tls_port} if member.tls_port else {}),
         b"ip": member.host.encode(),
@@ -251,6 +258,7 @@ def _slot_fields(topology: Topology, me: str) -> Iterator[tuple[str, object]]:
 
     assigned = topology.slots_assigned()
     mine = topology.shards.get(shard_id_of(topology, me))
+
     yield "cluster_slots_assigned", assigned
     yield "cluster_slots_ok", assigned - suspected - failed
     yield "cluster_slots_pfail", suspected
@@ -267,6 +275,7 @@ def _shape_fields(topology: Topology, me: str) -> Iterator[tuple[str, object]]:
     yield "cluster_id", topology.cluster_id
     yield "cluster_shard_epoch", 0 if mine is None else mine.epoch  # only a new primary raises this one
     yield "cluster_voters", len(topology.voter_set.voters)  # joining ones cannot stand in for these yet
+
     if topology.wish is not None:
         yield "cluster_shape_shards", topology.wish.shape.shards
         yield "cluster_shape_replicas", topology.wish.shape.replicas
@@ -274,7 +283,7 @@ def _shape_fields(topology: Topology, me: str) -> Iterator[tuple[str, object]]:
 
 
 def to_do(topology: Topology) -> str:
-    """Describes the next step towards the wanted shape, for operators; '' if there is none."""
+    """Describes the next step towards the wanted topology, for operators; '' if there is none."""
     wish = topology.wish
     if wish is None:
         return ""

@@ -31,13 +31,16 @@ async def join_shard(node: ShardRole, member_id: str) -> None:
     """
     led = node.topology.shard_led_by(member_id)
     if led is None:
+        # That member has no shard yet, so we found one for it.
         shard_id = free_shard_id(node.topology, member_id)
         epoch = node.topology.epoch + 1
         await node.service.propose(shard_register(shard_id), founding(member_id, shard_id, epoch))
     else:
         shard_id = led.id
+
     _refuse_what_became_wrong(node, "ERR To set a master the node must be empty and without assigned slots.")
     await _leave_shard(node)
+
     node.service.update_self(shard_id=shard_id)
     node.observe()
     await until_seen(node, lambda topology: topology.members[node.id].shard_id == shard_id)
@@ -48,11 +51,13 @@ async def leave_shard(node: ShardRole) -> None:
     _refuse_what_became_wrong(
         node, "ERR CLUSTER RESET can't be called with master nodes containing keys", empty=True
     )
+
     if node.election.leads:
         shard_id = node.election.shard.id
         owned = [slot for first, last in node.topology.ranges_of(shard_id) for slot in range(first, last + 1)]
         if owned:
             await node.service.propose(SLOTS_REGISTER, release(owned, shard_id))
+
     await _leave_shard(node)
     node.service.update_self(shard_id="")
     node.forget_shard()
@@ -90,6 +95,7 @@ def _refuse_what_became_wrong(node: ShardRole, text: str, *, empty: bool = False
     election = node.election
     if election.state in (ElectionState.STANDING, ElectionState.CEDING):
         raise CommandError("ERR not applied: an election is under way in this node's shard; try again")
+
     owned = not empty and node.topology.ranges_of(election.shard.id)
     would_lose = election.leads and (owned or node.copy.has_keys())
     if would_lose:
@@ -97,12 +103,17 @@ def _refuse_what_became_wrong(node: ShardRole, text: str, *, empty: bool = False
 
 
 async def _leave_shard(node: ShardRole) -> None:
-    if node.election.leads:
-        shard_id = node.election.shard.id
-        node.service.release_lease()
-        node.serving.serve_or_not()
-        try:
-            await node.service.propose(shard_register(shard_id), vacating(node.id, shard_id))
-        finally:
-            node.service.lease_wanted = True
-        await until_seen(node, lambda topology: topology.shards[shard_id].primary != node.id)
+    """A primary takes its name out of the register. A replica has nothing to give up."""
+    if not node.election.leads:
+        return
+
+    # The voters accept no change of the primary while its lease is valid.
+    shard_id = node.election.shard.id
+    node.service.release_lease()
+    node.serving.serve_or_not()
+    try:
+        await node.service.propose(shard_register(shard_id), vacating(node.id, shard_id))
+    finally:
+        node.service.lease_wanted = True
+
+    await until_seen(node, lambda topology: topology.shards[shard_id].primary != node.id)

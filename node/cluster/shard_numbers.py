@@ -36,12 +36,15 @@ class ShardNumbers:
         stored = topology.settings.shard_numbers
         if ranges is self._seen[0] and stored is self._seen[1]:
             return
+
         shards = list(dict.fromkeys(shard_id for _, _, shard_id in ranges))
         derived = numbered(shards, stored)
+
         # While a cluster forms, its shards get their slots in any order.
         is_news = not self._is_formed or (stored and stored != self._stored)
         self.by_shard = derived if is_news else numbered(shards, self.by_shard)
         self.are_stored = self.by_shard == derived
+
         self._seen = (ranges, stored)
         self._stored = stored
         self._is_formed = topology.slots_assigned() == SLOT_COUNT or (self._is_formed and bool(ranges))

@@ -39,7 +39,7 @@ def promotion(
     def change(data: Plain) -> Plain:
         shard = ShardView.from_data(seen.id, data)
         if shard.primary == member_id:
-            return data
+            return data  # an earlier attempt was decided, or we lead for another reason
 
         has_changed = shard.epoch != seen.epoch or shard.primary != seen.primary
         if has_changed and not force:
@@ -54,6 +54,7 @@ def promotion(
                 f"member {member_id[:8]} is not in the in-sync set of shard {seen.id}: it may lack "
                 "acknowledged writes (write-durability quorum). CLUSTER FAILOVER TAKEOVER takes that risk"
             )
+
         return _under(shard, member_id, "", floor).fallen_back_to(fallback).to_data()
 
     return change
@@ -65,8 +66,10 @@ def _under(shard: ShardView, primary: str, empty: str, floor: int, *, intact: bo
     Args:
         empty: a member that is known to have lost its data, and so leaves the in-sync set; '' for none.
     """
+    # With `quorum` the others stay in the set, so that a second failure loses nothing either.
     others = shard.in_sync if shard.quorum and primary in shard.in_sync else ()
     in_sync = (primary, *(other for other in others if other not in (primary, empty)))
+
     epoch = max(shard.epoch, floor) + 1
     return replace(shard, primary=primary, in_sync=in_sync).in_epoch(epoch, intact=intact)
 
@@ -123,14 +126,17 @@ def renewal(
         shard = ShardView.from_data(seen.id, data)
         if shard.primary != member_id:
             return data
+
         unasked = [member for member in shard.in_sync if member not in (member_id, *seen.in_sync)]
         if unasked:  # added just before our restart, too late for our state file
             raise ChangeRefused(
                 f"shard {seen.id} has copies in sync that were not asked: {', '.join(m[:8] for m in unasked)}"
             )
+
         leader = successor or member_id
         others = shard.in_sync if shard.synced else ()
         in_sync = (leader, *(member for member in others if member != leader))
+
         epoch = max(shard.epoch, floor) + 1
         renewed = replace(shard, primary=leader, in_sync=in_sync).in_epoch(epoch)
         return renewed.fallen_back_to(fallback).to_data()

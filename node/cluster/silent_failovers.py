@@ -57,8 +57,10 @@ class SilentFailovers:
 
         silent = {name: due_ms for name, due_ms in self._due_ms.items() if self._is_silent(topology, name)}
         self._due_ms = {name: [at for at in due_ms if at > now_ms] for name, due_ms in silent.items()}
+
         if not silent:
             return Maps.HARMLESS
+        # A list has become shorter if one of its reminders is due.
         return Maps.NO_NEWS if silent == self._due_ms else Maps.STALE
 
     def _is_silent(self, topology: Topology, member_id: str) -> bool:

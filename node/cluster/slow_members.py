@@ -62,10 +62,16 @@ class SlowMembers:
             if name in self.found:
                 self.found.remove(name)
                 self._left_ms[name] = now_ms
-        needed_offset = min(sorted(offsets.values())[-replicas_needed:], default=0)
+
+        # The quorum is met at the offset of the slowest among the fastest `replicas_needed`.
+        fastest = sorted(offsets.values())[-replicas_needed:]
+        needed_offset = min(fastest, default=0)
+
         for name, offset in offsets.items():
+            # A member that returns at once was far away, and not slow.
             if name in self._left_ms and now_ms - self._left_ms.pop(name) < RETURN_MS:
                 self._trusted_until_ms[name] = now_ms + TRUST_MS
+
             period = self._periods.setdefault(name, _Period(now_ms, offset, now_ms))
             period.note(needed_offset - offset, now_ms)
             if now_ms - period.began_ms >= PERIOD_MS:

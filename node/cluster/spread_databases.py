@@ -57,20 +57,26 @@ def to_freeze(old: DatabaseLayout, new: DatabaseLayout) -> frozenset[int]:
 def losses(old: DatabaseLayout, new: DatabaseLayout, used: Iterable[Place]) -> list[Place]:
     """The databases that would lose keys. Without the setting, a router may keep any but 0 whole."""
     used = set(used)
-    prefixed = {each for each in used if each.whole and each.number and each.number in new.spread}
-    return sorted({*old.displaced(used, new), *(prefixed if new.isolated and not old.isolated else ())})
+    lost = set(old.displaced(used, new))
+    if new.isolated and not old.isolated:
+        lost |= {each for each in used if each.whole and each.number and each.number in new.spread}
+    return sorted(lost)
 
 
 def objection(session: Session, config: Config, text: str) -> str:
     """Why this member's keys or ports forbid this value; '' if nothing does."""
     keyspace = session.engine.keyspace
     new = layout_of(config, text)
+
     if session.engine.database_layout.reserved is not None:
         return Cause.KIND_CHANGING.told(": try again when that has finished")
     if reason := memcached_conflict(config, new):
         return reason
+
+    # The databases that clients do not see hold the keys of slots that are being imported.
     if any(map(keyspace.size, range(keyspace.shown_count, keyspace.database_count))):
         return "slots are migrating: try again when that has finished"
+
     old = session.engine.database_layout
     lost = [each.number for each in losses(old, new, used_places(session, max(old.count, new.count)))]
     return _recipe(lost[0], old, new) if lost else ""
@@ -82,6 +88,7 @@ def _recipe(used: int, old: DatabaseLayout, new: DatabaseLayout) -> str:
     changing = old.spread ^ new.spread
     if used not in changing:
         return f"{problem}: their stored names begin with {{dbN}}:. Move or delete them first"
+
     commands = (Place(number, new.is_whole(number)).command for number in sorted(changing))
     return f"{problem}. To take them along, run: {'; '.join(commands)}"
 
@@ -107,13 +114,17 @@ async def check_members(service: Service, revision: int, text: str | None) -> No
                 if member.id in primaries:
                     nursery.cancel_scope.cancel()
 
+    # A primary is asked even if gossip holds it dead, because it may have keys.
     async with trio.open_nursery() as nursery:
         for member in members:
             if member.usable or member.id in primaries:
                 nursery.start_soon(ask, member)
+
+    # A primary's reason sorts first.
     if reasons:
         raise SetError(SETTING, min(reasons)[1])
 
+    # Keys may have moved to a member that had already answered.
     now = service.topology
     primaries_now = {now.shards[each].primary for *_, each in now.ranges()}
     if topology.ranges() != now.ranges() or primaries != primaries_now:
@@ -124,6 +135,7 @@ async def _is_switched_off(service: Service, member: MemberView) -> bool:
     """Whether this is a router on an application's host that has gone. Waits while gossip suspects it."""
     if member.may_vote:
         return False
+
     topology = service.topology
     while (now := topology.members.get(member.id)) is not None and now.status == "suspect":
         topology = await service.wait_changed(topology.version)
@@ -134,6 +146,7 @@ async def _objection_of(member: MemberView, revision: int, text: str | None, *, 
     """`may_lag`: it is asked again for a while, because a replica may not have applied the last FLUSHDB."""
     where = f"{member.host}:{member.port}"
     reason = f"{where} does not answer, so it may have keys: try again"
+
     with trio.move_on_after(CHECK_MS / 1000):
         try:
             async with connect(member_address(member), CHECK_MS) as connection:
@@ -141,7 +154,7 @@ async def _objection_of(member: MemberView, revision: int, text: str | None, *, 
                     words = ("GRAPEVINE", "CONFIG", "OBJECTION", *([] if text is None else [text]))
                     match await connection.request(*words):
                         case [int(seen), bytes()] if seen < revision:
-                            pass
+                            pass  # it has not applied the freeze yet, so its keys may still change
                         case [int(), bytes(said)]:
                             reason = said.decode(errors="replace").replace("this member", where)
                             if not (may_lag and said):

@@ -69,11 +69,12 @@ class ClusterTags:
         version = self._engine.now_ms
         confirmed = dict[str, int]()
         self._peers.keep(self._service.topology.members.values())
-        if await self._jobs.within(
-            INVALIDATE_TIMEOUT_MS, self._notify_all(version, tags, confirmed, stale=stale)
-        ):
+
+        notifying = self._notify_all(version, tags, confirmed, stale=stale)
+        if await self._jobs.within(INVALIDATE_TIMEOUT_MS, notifying):
             self.on_invalidated()
             return OK
+
         missing = self._missing(confirmed, max([version, *confirmed.values()]))
         raise CommandError(
             f"TRYAGAIN shard {', '.join(missing)} was not reached within {INVALIDATE_TIMEOUT_MS // 1000}"
@@ -85,17 +86,18 @@ class ClusterTags:
     ) -> None:
         """Returns when all shards have confirmed. Fills `confirmed` with each shard's version."""
         state = b"STALE" if stale else b"GONE"
+
+        def words_for(shard_id: str) -> Sequence[bytes | int]:
+            # A shard may raise the version in its first answer (FROM). After that it must take ours (AS).
+            how = b"AS" if shard_id in confirmed else b"FROM"
+            return (b"INVALIDATED", how, version, state, *tags)
+
         while missing := self._missing(confirmed, version):
-            await self._jobs.together(
-                self._notify(
-                    shard_id,
-                    (b"INVALIDATED", b"AS" if shard_id in confirmed else b"FROM", version, state, *tags),
-                    confirmed,
-                )
-                for shard_id in missing
-            )
+            await self._jobs.together(self._notify(each, words_for(each), confirmed) for each in missing)
             if self._missing(confirmed, version):
                 await self._jobs.pause(PAUSE_MS)
+
+            # All shards must end at the same version, or a key that migrates would meet another one.
             version = max([version, *confirmed.values()])
 
     async def _notify(self, shard_id: str, words: Sequence[bytes | int], confirmed: dict[str, int]) -> None:
@@ -161,8 +163,10 @@ class NodeTags(ClusterTags):
         ours = self._role.election.shard.id
         asked = shards_to_ask(self._shards(), ours, self._unanswered)
         self._unanswered += len(asked)
+
         answered: list[str] = []
         await self._jobs.together(self._learn_from(each, answered) for each in asked)
+
         if answered:
             self._unanswered = 0
         return bool(answered) or not asked

@@ -27,6 +27,7 @@ class UnusedEpoch:
         needs_proof = self._election.copy.is_deposed and not shard.quorum
         if not needs_proof or self._refuted == (shard.id, shard.epoch):
             return False
+
         primary = self._service.topology.members.get(shard.primary)
         return primary is None or not primary.usable
 
@@ -36,12 +37,15 @@ class UnusedEpoch:
         shard = self._election.shard
         if election.state == ElectionState.STANDING:  # `guard` takes over
             return False
+
         verdict: Verdict = "open"
         if self.is_asking:
             self._service.pre_vote(shard)
             verdict = self._service.no_lease_since(shard, election.copy.epoch)
+        # No majority is left that could give the proof, so we stop asking about this epoch.
         if verdict == "no":
             self._refuted = (shard.id, shard.epoch)
+
         was_proven = election.unused_epoch == shard.epoch
         election.unused_epoch = shard.epoch if verdict == "yes" else None
         return verdict == "yes" and not was_proven
