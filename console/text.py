@@ -43,16 +43,22 @@ def cell(data: bytes, *, lines: bool = False) -> dict[str, object]:
 
 def differing_parts(old: bytes, new: bytes) -> tuple[str, str]:
     """Both sides of an edit. Long ones are cut so that the first and the last difference show."""
-    before, after = text_of(old, lines=True), text_of(new, lines=True)
+    before = text_of(old, lines=True)
+    after = text_of(new, lines=True)
+
+    # The number of unchanged characters to leave out at each end.
     head = tail = 0
     if max(len(before), len(after)) > SHOWN_CHARS:
-        same = _common_length(before, after)
-        head = max(0, same - CONTEXT_CHARS)
-        tail = max(0, _common_length(before[same:][::-1], after[same:][::-1]) - CONTEXT_CHARS)
+        same_at_start = _common_length(before, after)
+        # The end is compared only behind the common start, so that the two cannot overlap.
+        same_at_end = _common_length(before[same_at_start:][::-1], after[same_at_start:][::-1])
+        head = max(0, same_at_start - CONTEXT_CHARS)
+        tail = max(0, same_at_end - CONTEXT_CHARS)
 
     def shown(text: str) -> str:
-        part, half = text[head : len(text) - tail], SHOWN_CHARS // 2
+        part = text[head : len(text) - tail]
         if len(part) > SHOWN_CHARS:
+            half = SHOWN_CHARS // 2
             part = f"{part[:half]}{_omitted(len(part) - SHOWN_CHARS, 'more')}{part[-half:]}"
         return f"{_omitted(head, 'unchanged')}{part}{_omitted(tail, 'unchanged')}" or "(empty)"
 

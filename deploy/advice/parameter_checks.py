@@ -115,23 +115,32 @@ async def check_parameters(
 
     async def ask(view: NodeView) -> None:
         with suppress(Failed):
+            # A parameter that is reset gets the value of the member's own configuration.
             now = await values_at(view, *RELEVANT)
             resets = list(values.keys() - given.keys())
-            then = {**now, **(await configured_at(view.address, resets) if resets else {}), **given}
+            configured = await configured_at(view.address, resets) if resets else {}
+            then = {**now, **configured, **given}
             if now.keys() < set(RELEVANT):  # another kind of server
                 return
+
             host = await _own_host(view.address, {each.address.host for each in views})
             before = [*_troubles(view, now, view.replicas_online, len(views)), *_lockouts(now, host)]
-            after = _troubles(view, then, view.replicas_online if replicas is None else replicas, len(views))
+            replicas_then = view.replicas_online if replicas is None else replicas
+            after = _troubles(view, then, replicas_then, len(views))
+
             own = _lockouts(then, host)
-            turns_protected = now["protected-mode"] != then["protected-mode"] == "yes"
+            turns_protected = then["protected-mode"] == "yes" and now["protected-mode"] != "yes"
             if host and turns_protected and await _needs_no_password(view.address):
                 own.append("will lock you out: protected-mode admits other machines only with a password")
             lockouts.update(own)
+
+            # Only harm that the change adds is named.
             for text in (*after, *own):
                 if text not in before:
                     found.setdefault(text, []).append(str(view.address))
-            if (keys := _evicted_keys(view, then)) > _evicted_keys(view, now):
+
+            keys = _evicted_keys(view, then)
+            if keys > _evicted_keys(view, now):
                 found.setdefault(_EVICTS, []).append(str(view.address))
                 lost_keys.append(keys)
 

@@ -68,12 +68,16 @@ async def hand_over_backups(
     leaving: Sequence[NodeView], staying: Sequence[NodeView], reporter: Reporter
 ) -> list[str]:
     """Lets the primaries among `staying` adopt the parts, in turn. Reports and returns what has failed."""
-    failures = []
     takers = [each for each in staying if each.owned] or staying
-    for number, view in enumerate(leaving if takers else ()):
+    if not takers:
+        return []
+
+    failures = []
+    for number, view in enumerate(leaving):
         taker = takers[number % len(takers)].address
         try:
-            if not await call_ok(view.address, "BACKUP", "LIST"):
+            has_backups = await call_ok(view.address, "BACKUP", "LIST")
+            if not has_backups:
                 continue
             reporter.progress(f"moving the backups of {view.address} to {taker}")
             names = await call_ok(taker, "BACKUP", "ADOPT", view.id, timeout_ms=WRITE_MS)
@@ -84,6 +88,8 @@ async def hand_over_backups(
             )
             reporter.note(f"warning: {failures[-1]}")
             continue
+
+        # A part is dropped only once the taker has reported that it has it.
         for name in names if isinstance(names, list) else ():
             if isinstance(name, bytes):
                 await send_to_all([view.address], "BACKUP", "DROP", name.decode())

@@ -122,9 +122,33 @@ def parse_definition(words: Sequence[str], *, is_stored: bool = False) -> Defini
         is_stored: a release has written it, so each PREFIX is literal.
     """
     name = check_name(words[0] if words else "")
+    prefixes, given = _read_options(words[1:], is_stored=is_stored)
+    if not prefixes and "DB" not in given:
+        raise BadValue("a namespace needs a PREFIX or a DB")
+
+    quota = given.get("MAXMEMORY", "0")
+    if not _QUOTA.fullmatch(quota) or parse_memory(quota.removesuffix("%")) > _QUOTA_BYTES_MAX:
+        raise BadValue("MAXMEMORY takes a size such as 500mb, or a whole percentage up to 100%")
+
+    evict = given.get("EVICT", "yes")
+    if evict not in ("yes", "no"):
+        raise BadValue("EVICT takes yes or no")
+
+    database = _number(given, "DB")
+    default_ttl_s = _number(given, "DEFAULT-TTL")
+    max_ttl_s = _number(given, "MAX-TTL")
+    has_max_ttl = max_ttl_s > 0
+    if has_max_ttl and default_ttl_s > max_ttl_s:
+        raise BadValue("DEFAULT-TTL must not exceed MAX-TTL")
+
+    return Definition(name, database, tuple(prefixes), quota, evict == "yes", default_ttl_s, max_ttl_s)
+
+
+def _read_options(words: Sequence[str], *, is_stored: bool) -> tuple[list[str], dict[str, str]]:
+    """Returns the prefixes, and the value of each option that may be given only once."""
     prefixes: list[str] = []
     given: dict[str, str] = {}
-    for at in range(1, len(words), 2):
+    for at in range(0, len(words), 2):
         option = words[at].upper()
         if option not in ("PREFIX", "LITERAL", *_SINGLE_OPTIONS):
             raise BadValue(
@@ -134,22 +158,14 @@ def parse_definition(words: Sequence[str], *, is_stored: bool = False) -> Defini
             raise BadValue(f"{option} needs a value")
         if option in given:
             raise BadValue(f"{option} is given twice")
+
         if option in _SINGLE_OPTIONS:
             given[option] = words[at + 1].lower()
         else:
             prefix = _new_prefix(words[at + 1], prefixes)
-            prefixes.append(prefix if is_stored or option == "LITERAL" else check_prefix(prefix))
-    if not prefixes and "DB" not in given:
-        raise BadValue("a namespace needs a PREFIX or a DB")
-    quota, evict = given.get("MAXMEMORY", "0"), given.get("EVICT", "yes")
-    if not _QUOTA.fullmatch(quota) or parse_memory(quota.removesuffix("%")) > _QUOTA_BYTES_MAX:
-        raise BadValue("MAXMEMORY takes a size such as 500mb, or a whole percentage up to 100%")
-    if evict not in ("yes", "no"):
-        raise BadValue("EVICT takes yes or no")
-    database, default_ttl_s, max_ttl_s = (_number(given, each) for each in ("DB", "DEFAULT-TTL", "MAX-TTL"))
-    if default_ttl_s > max_ttl_s > 0:
-        raise BadValue("DEFAULT-TTL must not exceed MAX-TTL")
-    return Definition(name, database, tuple(prefixes), quota, evict == "yes", default_ttl_s, max_ttl_s)
+            is_literal = is_stored or option == "LITERAL"
+            prefixes.append(prefix if is_literal else check_prefix(prefix))
+    return prefixes, given
 
 
 def _new_prefix(prefix: str, earlier: Sequence[str]) -> str:
