@@ -564,9 +564,9 @@ def with_figures(readme: str, kept: Path) -> str:
     Raises:
         ValueError: a row of the table has no figures.
     """
-    sections = [json.loads((kept / f"{name}.json").read_text()) for name in ("shapes", "cores", "exchanges")]
+    sections = {name: json.loads((kept / f"{name}.json").read_text()) for name in readme_table.SECTIONS}
     before, after = readme[: readme.index(BEGIN)], readme[readme.index(END) :]
-    return "\n".join([before + BEGIN, "", *readme_table.lines(*sections), after])
+    return "\n".join([before + BEGIN, "", *readme_table.lines(sections), after])
 
 
 def main(words: Sequence[str] | None = None) -> int:

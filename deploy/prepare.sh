@@ -14,6 +14,7 @@ cd "$(dirname "$0")/.." || exit 1
 root=$PWD
 log=$root/.venv/prepare.log
 constraints=${GRAPEVINE_CONSTRAINTS:-constraints.txt}
+tools_help="(docs/start/install.md, 'Python and GCC')"
 in_a_container="run it in a container, from 'make image' (README.md, 'In a container')"
 
 say() { printf 'grapevine: %s\n' "$*"; }
@@ -36,8 +37,8 @@ find_python() {
 
 explain_python() {
     found=$("${PYTHON:-python3}" -c 'import platform; print(platform.python_version())' 2>/dev/null) ||
-        fail "no ${PYTHON:-python3} here: install Python 3.15 (README.md, 'Start')"
-    fail "Python $found is too old: Grapevine needs 3.15. Install it (README.md, 'Start'), and put it on PATH or name it: make PYTHON=FILE ... Or $in_a_container"
+        fail "no ${PYTHON:-python3} here: install Python 3.15 $tools_help"
+    fail "Python $found is too old: Grapevine needs 3.15. Install it $tools_help, and put it on PATH or name it: make PYTHON=FILE ... Or $in_a_container"
 }
 
 # pip's own words are long and its exit status is always 1, so the log decides which line to print.
@@ -66,7 +67,7 @@ check_compiler() {
         for candidate in cc gcc clang; do
             command -v "$candidate" >/dev/null 2>&1 && CC=$candidate && export CC && break
         done
-        [ -n "${CC:-}" ] || fail "no C compiler here: install GCC 16 (README.md, 'Start')"
+        [ -n "${CC:-}" ] || fail "no C compiler here: install GCC 16 $tools_help"
         wanted=$CC
     fi
     # shellcheck disable=SC2086  # CC may carry options
@@ -77,7 +78,11 @@ check_compiler() {
         fail "Grapevine needs glibc, and '$wanted' builds for another C library, such as Alpine's musl: use a distribution with glibc, or $in_a_container"
     headers=$("$1" -c 'import sysconfig; print(sysconfig.get_path("include"))')
     [ -e "$headers/Python.h" ] ||
-        fail "Python's C headers are missing ($headers/Python.h): install them, or a Python that has them (README.md, 'Start')"
+        fail "Python's C headers are missing ($headers/Python.h): install them, or a Python that has them $tools_help"
+    # An older GCC builds the engine too, as in the image, but the tests run with this one.
+    # shellcheck disable=SC2086
+    printf '#if __GNUC__ < 16 && !defined __clang__\n#error GCC is older than 16\n#endif\n' | $wanted -E -x c - >/dev/null 2>&1 ||
+        say "'${wanted%% *}' is older than GCC 16, with which Grapevine is tested $tools_help: going on with it"
     compiler_checked=yes
 }
 

@@ -150,6 +150,11 @@ def test_the_readme_leads_to_the_index_and_that_to_every_page() -> None:
     assert set(PAGES) <= {INDEX.parent / link for link in LINK.findall(INDEX.read_text())}
 
 
+def test_the_readmes_first_screen_starts_and_tests_a_cluster() -> None:
+    first_screen = (ROOT / "README.md").read_text().splitlines()[:15]
+    assert [line.split()[1] for line in first_screen if line.startswith("make ")] == ["up", "test"]
+
+
 def test_the_index_names_every_command(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         main(["--help"])

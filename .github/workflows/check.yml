@@ -1,4 +1,4 @@
-# Runs the linters and the short tests, with the packages that the README names. `.ci/run` is the whole gate.
+# Runs the linters and the short tests, with the packages that install.md and the README name. `.ci/run` is the whole gate.
 name: check
 
 on:

@@ -127,17 +127,47 @@ def test_a_row_keeps_its_version_when_another_is_measured_again(tmp_path):
     assert "| SET 256 B | 50 | 0.50? | - | - | 0.8.0 |" in shape_tables.page_lines(data)
 
 
-def test_the_readme_has_plain_ratios_and_leaves_out_no_row():
+def readme_sections():
     costs = [asdict(Cost(name, "", {"grapevine": [1.38], "redis": [1]})) for name in readme_table.SHAPES]
-    exchanges = {"rows": {name: {"ratios": {"both": {"value": 3.59}}} for name in readme_table.EXCHANGES}}
-    cores = {"rows": {name: {"ratios": {"both": {"value": 2.04}}} for name in readme_table.CORES}}
-    lines = readme_table.lines({"costs": costs, "versions": {}}, cores, exchanges)
-    assert {"| GET, 50 clients | 1.4 |", "| GET through the proxy, 1 client | 2.0 |"} <= set(lines)
-    assert f"| {readme_table.EXCHANGES['celery']} | 3.6 |" in lines
+    sizes = {"grapevine": 120, "redis": 200, "valkey": 150}
+    gaps_ms = {"grapevine": 132, readme_table.FAST_REDIS: 2640}
+    outages = [
+        {"fault": fault, "server": server, "gap_median_ms": gap_ms}
+        for fault in readme_table.OUTAGES
+        for server, gap_ms in gaps_ms.items()
+    ]
+    return {
+        "shapes": {"costs": costs, "versions": {}},
+        "cores": {"rows": {name: {"ratios": {"both": {"value": 2.04}}} for name in readme_table.CORES}},
+        "exchanges": {"rows": {"celery": {"ratios": {"both": {"value": 3.59}}}}},
+        "memory": {"slopes": [{"shape": name, "bytes": sizes} for name in readme_table.MEMORY]},
+        "outages": {"outages": outages},
+    }
 
-    with pytest.raises(ValueError, match="shard/get/fifty"):
-        readme_table.lines({"costs": costs[1:], "versions": {}}, cores, exchanges)
-    with pytest.raises(ValueError, match="get-50 of grapevine bench cores"):
-        readme_table.lines({"costs": costs, "versions": {}}, {"rows": {}}, exchanges)
-    with pytest.raises(ValueError, match="celery of grapevine bench exchanges"):
-        readme_table.lines({"costs": costs, "versions": {}}, cores, {"rows": {}})
+
+def test_the_readme_has_plain_ratios():
+    assert {
+        "| CPU time | GET, 50 clients | 1.4 |",
+        "| CPU time | GET through the proxy, 50 clients | 2.0 |",
+        "| CPU time | a Celery job through the proxy, 2 clients | 3.6 |",
+        "| memory | a hash of five small fields (120 bytes with its key) | 0.8 |",
+        "| outage | writes after a primary is killed (0.13 s) | 0.05 |",
+    } <= set(readme_table.lines(readme_sections()))
+
+
+@pytest.mark.parametrize(
+    ("section", "rows", "first"),
+    [
+        ("shapes", "costs", "shard/get/fifty"),
+        ("cores", "rows", "get-50"),
+        ("exchanges", "rows", "celery"),
+        ("memory", "slopes", "hash of 5 small fields"),
+        ("outages", "outages", "kill-primary"),
+    ],
+)
+def test_the_readme_leaves_out_no_row(section, rows, first):
+    sections = readme_sections()
+    sections[section][rows].clear()
+
+    with pytest.raises(ValueError, match=f"{first} of grapevine bench {section}"):
+        readme_table.lines(sections)

@@ -125,9 +125,9 @@ def test_the_readme_is_what_the_kept_figures_say() -> None:
     assert results_page.with_figures(readme.replace("| SET, 50 clients", "|"), results_page.KEPT) == readme
 
 
-def test_each_row_of_the_readme_names_its_number_of_clients() -> None:
+def test_each_cpu_time_in_the_readme_names_its_number_of_clients() -> None:
     table = results_page.README.read_text().partition(results_page.BEGIN)[2].partition(results_page.END)[0]
-    rows = table.strip().splitlines()[2:]
+    rows = [row for row in table.splitlines() if row.startswith("| CPU time |")]
     assert rows
     assert [row for row in rows if not re.search(r", \d+ clients?\b", row)] == []
 

@@ -13,6 +13,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).resolve().parents[2]
+TOOLS_HELP = "(docs/start/install.md, 'Python and GCC')"
 TOOLS = (
     "dirname",
     "cat",
@@ -89,7 +90,8 @@ def complaint(done: subprocess.CompletedProcess[str]) -> str:
 
 
 def test_no_python(checkout: Path, tools: Path) -> None:
-    assert "no python3 here: install Python 3.15" in complaint(prepare(checkout, tools))
+    assert f"no python3 here: install Python 3.15 {TOOLS_HELP}" in complaint(prepare(checkout, tools))
+    assert "## Python and GCC\n" in (ROOT / "docs/start/install.md").read_text()
 
 
 def test_an_old_python(checkout: Path, tools: Path) -> None:
@@ -97,6 +99,7 @@ def test_an_old_python(checkout: Path, tools: Path) -> None:
     line = complaint(prepare(checkout, tools))
 
     assert "Python 3.14.2 is too old: Grapevine needs 3.15" in line
+    assert TOOLS_HELP in line
     assert "make PYTHON=" in line
     assert "make image" in line
 
@@ -114,7 +117,7 @@ def test_macos_is_sent_to_the_container(checkout: Path, tools: Path) -> None:
 
 def test_no_compiler(checkout: Path, tools: Path) -> None:
     write_python(tools)
-    assert "no C compiler here: install GCC 16" in complaint(prepare(checkout, tools))
+    assert f"no C compiler here: install GCC 16 {TOOLS_HELP}" in complaint(prepare(checkout, tools))
 
 
 def test_a_compiler_that_is_not_there(checkout: Path, tools: Path) -> None:
@@ -238,6 +241,19 @@ def test_a_failure_to_compile_lz4_stops_nothing(checkout: Path) -> None:
     assert "PyStemmer" in (checkout / "installed").read_text()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("gcc", [15, 16])
+def test_an_older_gcc_is_named_and_stops_nothing(checkout: Path, gcc: int) -> None:
+    write_environment(checkout, checkout / ".venv/bin/python")
+    (checkout / ".venv/.built").unlink()
+
+    done = prepare(checkout, Path(os.environ["PATH"]), CC=f"cc -U__clang__ -U__GNUC__ -D__GNUC__={gcc}")
+
+    assert done.returncode == 0, done.stderr
+    assert "compiling node/engine" in done.stdout
+    assert (f"older than GCC 16, with which Grapevine is tested {TOOLS_HELP}" in done.stdout) == (gcc < 16)
+
+
 @pytest.fixture
 def old_files(checkout: Path) -> list[Path]:
     """Gives the checkout a .venv of Python 3.11 with the part s3. Returns what a cluster imports from it."""
@@ -293,8 +309,8 @@ def test_every_file_asks_for_the_same_python() -> None:
 
     assert f'requires-python = ">={version}"' in (ROOT / "pyproject.toml").read_text()
     assert f"version_info < ({version.replace('.', ', ')})" in (ROOT / "deploy/prepare.sh").read_text()
-    for page in ("README.md", "docs/start/install.md"):
-        assert f" python={version} " in (ROOT / page).read_text()
+    assert f" python={version} " in (ROOT / "docs/start/install.md").read_text()
+    assert f"Python {version} and GCC" in (ROOT / "README.md").read_text()
 
 
 def test_the_constraints_pin_each_requirement_to_a_version_that_it_allows() -> None:

@@ -74,9 +74,18 @@ def test_the_tutorial(station):
 
 @pytest.mark.machines
 def test_the_clients_of_the_readme(station):
-    plain, cluster = blocks_of((ROOT / "README.md").read_text(), "python")
-    for options, code in (("--drop-in --dir one", plain), ("--dir three", cluster)):
-        with station.serving(f"grapevine up {options}", "grapevine console"):
-            assert station.run(f"python - <<'END'\n{code}print(cache.get('greeting'))\nEND").endswith(
-                "b'hello'\n"
-            )
+    readme = (ROOT / "README.md").read_text()
+    (cluster_client,) = blocks_of(readme, "python")
+    proxy_client, drop_in_client = (
+        f"from redis import Redis\ncache = {client}\ncache.set('a', 'hello')\nprint(cache.get('a'))\n"
+        for client in re.findall(r"`(Redis\(.*?\))`", readme)
+    )
+
+    def run(code):
+        return station.run(f"python - <<'END'\n{code}END")
+
+    with station.serving("grapevine up --dir three", "grapevine console"):
+        assert run(cluster_client).endswith("b'hello'\n")
+        assert run(proxy_client).endswith("b'hello'\n")
+    with station.serving("grapevine up --drop-in --dir one", "grapevine console"):
+        assert run(drop_in_client).endswith("b'hello'\n")

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.systems
 CLONE = "grapevine"
 INSTALL = "docs/start/install.md"
 FIRST_START_S = 1800
+START = blocks_of(section_of("README.md", "Grapevine"))[0].splitlines()[0]
 
 
 @pytest.fixture(scope="module", params=SUITES)
@@ -27,15 +28,17 @@ def machine(request, tmp_path_factory):
         subprocess.run(["git", "clone", "--quiet", "--no-hardlinks", ROOT, machine.home / CLONE], check=True)
         subprocess.run(["chown", "-R", f"{USER_ID}:{USER_ID}", machine.home / CLONE], check=True)
 
-        start = section_of("README.md", "Start")
-        client = f".venv/bin/python -c {shlex.quote(blocks_of(start, 'python')[0])}"
-        assert serve(machine, blocks_of(start)[0], CLONE, f"{client}\nredis-cli get greeting") == "hello"
-        machine.keep_exports(blocks_of(start)[0])
+        (tools,) = blocks_of(section_of(INSTALL, "Python and GCC"))
+        machine.run(tools)
+        machine.keep_exports(tools)
+
+        (code,) = blocks_of(section_of("README.md", "Connect"), "python")
+        assert serve(machine, START, CLONE, f".venv/bin/python -c {shlex.quote(code)}") == "b'hello'"
         yield machine
 
 
 def serve(machine, script, directory, client):
-    """Runs a script that starts a drop-in, and then `client` and Ctrl-C. Returns the client's output."""
+    """Runs a script that starts a cluster, and then `client` and Ctrl-C. Returns the client's output."""
     log = machine.home / "up.log"
     log.unlink(missing_ok=True)
     print(f"$ {script.strip()}", flush=True)
@@ -62,10 +65,9 @@ def check_installed_drop_in(machine):
 
 
 def test_the_next_start_has_the_data(machine):
-    command = blocks_of(section_of("README.md", "Start"))[0].splitlines()[-1]
-    serve(machine, command, CLONE, "redis-cli set name world")
+    serve(machine, START, CLONE, "redis-cli -p 6378 set name world")
 
-    assert serve(machine, command, CLONE, "redis-cli get name") == "world"
+    assert serve(machine, START, CLONE, "redis-cli -p 6378 get name") == "world"
 
 
 def test_the_wheel_runs_a_drop_in(machine):

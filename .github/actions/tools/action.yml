@@ -1,5 +1,5 @@
 name: tools
-description: Puts Python 3.15 and GCC 16 on PATH, as the README does
+description: Puts Python 3.15 and GCC 16 on PATH, as docs/start/install.md does
 runs:
   using: composite
   steps:
