@@ -187,7 +187,7 @@ def test_a_port_for_memcached_clients_needs_a_router() -> None:
         ({"memcached_port": 17002}, "for the bus of node-7002 and for memcached", "--memcached-port"),
         ({"endpoints": EndpointPorts(6380, 6380)}, "for the primary and for readers", "router-reader-port"),
         ({"endpoints": EndpointPorts(6379)}, "for router-6379 and for the primary", "router-primary-port"),
-        ({"settings": ("router-proxy-port=7005",)}, "for node-7005 and for plain", "router-proxy-port"),
+        ({"settings": ("router-proxy-port=7005",)}, "for node-7005 and for non-cluster", "router-proxy-port"),
         ({"settings": ("http-port=6998",)}, "7000 is needed for node-7000 and for HTTP", "http-port"),
     ],
 )
