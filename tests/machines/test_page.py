@@ -34,9 +34,9 @@ class Cluster:
     def __init__(self, station, directory, host):
         self.station, self.directory, self.host = station, directory, host
 
-    def cli(self, words):
+    def cli(self, words, check=True):
         access = f"-c -h {self.host} --tls --cacert {self.directory}/tls/ca.crt"
-        return self.station.run(f"redis-cli {access} {words}", quiet=True)
+        return self.station.run(f"redis-cli {access} {words}", check=check, quiet=True)
 
     def status(self):
         access = f"-u rediss://{self.host}:6379 --cacert {self.directory}/tls/ca.crt"
@@ -138,7 +138,10 @@ def test_quorum_writes_outlive_a_machine(site):
     with station.losing_no_write("10.0.0.2"):
         station.run(APPLY)
         hosts[1].power_off()
-        wait_until(lambda: all(cluster.cli(f"set {key} 1") == "OK\n" for key in "abc"), within_s=90)
+        # Until the failover, the router redirects to the lost machine.
+        wait_until(
+            lambda: all(cluster.cli(f"set {key} 1", check=False) == "OK\n" for key in "abc"), within_s=90
+        )
 
 
 def test_machines_come_and_go(tmp_path, site):
