@@ -344,15 +344,14 @@ class Membership(ABC):
         """False after `set_stopping` while the majority depends on us, up to a limit (vote_handover.py)."""
         return self.core.roll_call is None or self.core.roll_call.may_stop
 
-    def report_broken(self, member_id: str, refused: bool = False) -> None:
+    def report_broken(self, member_id: str) -> None:
         """Checks `member_id` now, because a connection to it was refused, reset or silent.
 
         We probe it and ask our kernel whether its process has ended. If it has, we tell the voters, which
         each check for themselves. Once a majority confirms, the member is dead without a suspicion, within
         tens of ms on one machine. Otherwise the probe decides. A false report is harmless, and the kernel is
-        asked at most every 40 ms. `refused` is ignored.
+        asked at most every 40 ms.
         """
-        del refused  # either kind of break leads to the same check
         self.core.report_broken(member_id, self.now_ms())
         self.carry_out()
 

@@ -18,7 +18,7 @@ from itertools import groupby
 from types import MappingProxyType
 from typing import Final, Literal
 
-from foundation.slots import slot_ranges
+from foundation.slots import SLOT_COUNT, slot_ranges
 from gossip.follow_setting import FOLLOW_REGISTER, NOT_FOLLOWING, FollowSetting
 from gossip.machine import machine_of
 from gossip.recovery_register import RECOVERY_REGISTER, Recovery
@@ -27,7 +27,6 @@ from gossip.settings_register import NO_SETTINGS, SETTINGS_REGISTER, Settings
 from gossip.shape import SHAPE_REGISTER, Wish
 from gossip.votes import MessageError, Plain, VoterSet
 
-SLOT_COUNT: Final = 16384
 SLOTS_REGISTER: Final = "slots"
 SHARD_PREFIX: Final = "shard/"
 USER_PREFIX: Final = "user/"

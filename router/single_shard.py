@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from gossip.topology import SLOT_COUNT, MemberView, ShardView, Topology
+from foundation.slots import SLOT_COUNT
+from gossip.topology import MemberView, ShardView, Topology
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,12 +28,12 @@ from chaos.sim.process import CLUSTER_ID, Process
 from chaos.sim.scenario import ANY_NUMBER, Options
 from chaos.sim.streams import End, Streams
 from chaos.sim.tags import TagClient
-from foundation.slots import slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from gossip.member_core import VOTES
 from gossip.messages import Address, Envelope
 from gossip.saved_state import SavedState
 from gossip.state import StateError, decode_state, encode_state
-from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, Topology
+from gossip.topology import SLOTS_REGISTER, Topology
 from gossip.votes import Plain, VoterSet
 from node.cluster.replies import to_do
 from node.config.config import Config

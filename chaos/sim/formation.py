@@ -20,13 +20,14 @@ from chaos.sim.checkers import Violation
 from chaos.sim.events import Events
 from chaos.sim.membership import meta_of
 from chaos.sim.network import Network, Weather
+from foundation.slots import SLOT_COUNT
 from gossip.actions import Concluded, Deliver, ExchangeWith, FetchFrom, Persist, Send
 from gossip.config import GossipConfig
 from gossip.member_core import MemberCore
 from gossip.messages import Address, Envelope
 from gossip.register import Change
 from gossip.saved_state import SavedState
-from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, shard_register
+from gossip.topology import SLOTS_REGISTER, shard_register
 from node.slots.slot_register import assignment, founding
 
 LIMIT_MS: Final = 10_000

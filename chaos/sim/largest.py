@@ -17,9 +17,10 @@ from chaos.sim.events import Events
 from chaos.sim.network import Network, Weather
 from chaos.sim.process import Process
 from chaos.sim.processor import Processor
+from foundation.slots import SLOT_COUNT
 from foundation.timer_alignment import IDLE_BEAT_MS
 from gossip.shape import SHAPE_REGISTER, Shape, wanting
-from gossip.topology import SLOT_COUNT, SLOTS_REGISTER
+from gossip.topology import SLOTS_REGISTER
 from gossip.votes import Plain, VoterSet
 from node.slots.shape_planner import first_slots
 

@@ -21,6 +21,7 @@ from chaos.sim.node import Node, Timer
 from chaos.sim.processor import Datagram, Processor
 from chaos.sim.streams import End
 from chaos.sim.tasks import Pending, run_task
+from foundation.slots import SLOT_COUNT
 from gossip.actions import (
     Announce,
     CheckPort,
@@ -50,7 +51,6 @@ from gossip.service import Statistics
 from gossip.settings_register import SETTINGS_REGISTER
 from gossip.topology import (
     SHARD_PREFIX,
-    SLOT_COUNT,
     SLOTS_REGISTER,
     ShardView,
     is_shard_register,

@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from foundation.slots import SLOT_COUNT
 from gossip.membership import Membership
 from gossip.removal import was_removed
-from gossip.topology import SLOT_COUNT, ShardView, Topology
+from gossip.topology import ShardView, Topology
 from node.cluster.patience import patience_ms
 from node.config.config import Config
 

@@ -16,7 +16,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import wraps
 from typing import Concatenate
 
-from gossip.topology import SLOT_COUNT, MemberView, Topology
+from foundation.slots import SLOT_COUNT
+from gossip.topology import MemberView, Topology
 from node.engine.requests.info_lines import finished
 from node.engine.requests.reply import Reply
 from node.network.endpoints import client_port, endpoint

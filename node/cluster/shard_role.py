@@ -397,7 +397,7 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
             return
 
         if report.cause in (Cause.REFUSED, Cause.RESET, Cause.UNREACHABLE, Cause.SILENT):
-            self.service.report_broken(target.member_id, refused=report.cause is Cause.REFUSED)
+            self.service.report_broken(target.member_id)
 
         # A primary that lost its data counts as failed: it will hand over, or our copy is better. A primary
         # without a lease is alive but cannot reach the voters, so we campaign if we can reach them.

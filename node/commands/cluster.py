@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from foundation.slots import slot_of
+from foundation.slots import SLOT_COUNT, slot_of
 from gossip.errors import PeerError
 from gossip.recovery_messages import RecoveryOrder
 from gossip.service import BUS_PORT_OFFSET, MeetRefused
 from gossip.shape import SHAPE_REGISTER, Shape, ShapeError, wanting, wanting_without
-from gossip.topology import SLOT_COUNT, MemberView
+from gossip.topology import MemberView
 from gossip.votes import MessageError
 from node.cluster.election import ElectionState
 from node.cluster.manual_failover import fail_over

@@ -16,7 +16,8 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import Final
 
-from gossip.topology import SLOT_COUNT, ShardView, Topology
+from foundation.slots import SLOT_COUNT
+from gossip.topology import ShardView, Topology
 from node.engine.requests.engine import Engine
 from node.network.endpoints import redirection
 from node.replication.feeder import Feeder

@@ -26,8 +26,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from foundation.slots import SLOT_COUNT
 from gossip.register import ChangeRefused, NoMajority
-from gossip.topology import SLOT_COUNT, SLOTS_REGISTER, MemberView
+from gossip.topology import SLOTS_REGISTER, MemberView
 from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import CommandError
 from node.network.member_requests import ask_member

@@ -22,8 +22,9 @@ from itertools import chain, pairwise
 
 from client.inspection.placement import MACHINE, ZONE, Place, failure_domains, shared_domains
 from client.text import many, some
+from foundation.slots import SLOT_COUNT
 from gossip.shape import Shape, Wish
-from gossip.topology import SLOT_COUNT, ShardView, Topology
+from gossip.topology import ShardView, Topology
 from node.slots.placement_repair import Copy, next_repair
 from node.slots.slot_balance import Move, plan_moves
 

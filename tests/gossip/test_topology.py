@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from foundation.slots import SLOT_COUNT
 from gossip.topology import (
-    SLOT_COUNT,
     MemberView,
     ShardView,
     Topology,

@@ -5,7 +5,8 @@ import ssl
 import pytest
 
 from client.tls import speak_tls
-from gossip.topology import SLOT_COUNT, MemberView, Range, ShardView, Topology
+from foundation.slots import SLOT_COUNT
+from gossip.topology import MemberView, Range, ShardView, Topology
 from gossip.votes import VoterSet
 from router.proxy.slot_owners import routes_of
 from router.sentinel_view import (
