@@ -80,6 +80,7 @@ GROUPS: Final = {
             "show the busiest users, clients, commands and keys, live",
             "deploy.commands.top",
             talks=True,
+            stays=True,
         ),
         Command(
             "console",

@@ -75,7 +75,8 @@ def test_the_help_of_up_does_not_load_the_launcher() -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "is_lazy"), [("status", True), ("apply", True), ("backup", True), ("follow", False)]
+    ("command", "is_lazy"),
+    [("status", True), ("apply", True), ("backup", True), ("follow", False), ("top", False)],
 )
 def test_only_a_command_that_stays_loads_what_it_does_not_use(command: str, is_lazy: bool) -> None:
     words = [sys.executable, "-X", "importtime", "-m", "grapevine", command, "--help"]
