@@ -69,16 +69,16 @@ async def hand_over_backups(
 ) -> list[str]:
     """Lets the primaries among `staying` adopt the parts, in turn. Reports and returns what has failed."""
     takers = [each for each in staying if each.owned] or staying
-    if not takers:
-        return []
 
     failures = []
     for number, view in enumerate(leaving):
-        taker = takers[number % len(takers)].address
         try:
             has_backups = await call_ok(view.address, "BACKUP", "LIST")
             if not has_backups:
                 continue
+            if not takers:
+                raise Refused("none of the nodes that stay answers")
+            taker = takers[number % len(takers)].address
             reporter.progress(f"moving the backups of {view.address} to {taker}")
             names = await call_ok(taker, "BACKUP", "ADOPT", view.id, timeout_ms=WRITE_MS)
         except Refused as error:

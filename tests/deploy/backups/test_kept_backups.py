@@ -113,8 +113,10 @@ async def test_a_copy_has_every_part_also_after_its_node_has_handed_it_over(nurs
     assert [(each.path.name, each.known.keys) for each in parts] == [("shard-1.rdb", 2), ("shard-2.rdb", 1)]
 
     taker, giver = [await observe(each, TIMEOUT_MS) for each in addresses]
+    (failure,) = await hand_over_backups([giver], [], Progress())
+    assert str(leaving) in failure
+
     reported = Progress()
-    await hand_over_backups([giver], [], reported)
     await call(staying, "ACL SETUSER default -backup|adopt")
     await hand_over_backups([giver, giver], [taker], reported)
     assert [str(leaving) in each for each in reported.notes] == [True, True]
