@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -95,7 +96,8 @@ def _losses(hosts: Hosts, installed: Sequence[Installed]) -> Iterator[str]:
 
 def _copies_in(directory: Path) -> list[Path]:
     """They have the cluster's secrets too."""
-    return sorted([*directory.glob(SET_ASIDE), *directory.glob(f"{SET_ASIDE}.[0-9]*")])
+    name = re.compile(rf"{re.escape(SET_ASIDE)}(\.[0-9]+)?")
+    return sorted(each for each in directory.glob(f"{SET_ASIDE}*") if name.fullmatch(each.name))
 
 
 def _clear_directory(directory: Path) -> None:

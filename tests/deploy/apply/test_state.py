@@ -114,6 +114,16 @@ def test_a_deletion_leaves_no_secret_that_a_fetch_has_set_aside():
     assert not PLACE.exists()
 
 
+def test_a_deletion_leaves_what_is_only_named_like_such_a_copy():
+    written()
+    (PLACE / ".mine.2.tar").touch()
+    (PLACE / ".mine.2-kept").mkdir()
+
+    _clear_directory(PLACE)
+
+    assert {each.name for each in PLACE.iterdir()} - {".gitignore"} == {".mine.2.tar", ".mine.2-kept"}
+
+
 def test_a_difference_shows_no_password():
     here = b'shards = 1\nsource = "redis://:one@a"\n[parameters]\nuser = ["a >one"]\nhz = 5\n'
     there = b'shards = 2\n[parameters]\nuser = ["a >two"]\ntls-key-file-pass = "two"\n'
