@@ -136,7 +136,7 @@ class SiblingFigures:
         own = self._own_clients()
         for section in ("clients", "stats"):
             sections[section] = [(name, own.get(name, value)) for name, value in sections[section]]
-        return format_sections(sections)
+        return format_sections({name: finished(fields) for name, fields in sections.items()})
 
     def _on_reset(self, _session: Session, _words: list[bytes]) -> Reply:
         self._reset()
