@@ -5,8 +5,8 @@
 DUMP writes the oldest version that supports the value's type, so that an older Redis can restore any value that uses no
 newer feature. RESTORE recognizes Valkey's payloads by their version, 80 or above (rdb.pyx).
 
-A replica may not understand the dialect of the client's payload. So replicas receive the value as DUMP writes it, without
-field expiries, which follow as HPEXPIREAT.
+A replica may not understand the dialect of the client's payload. If that is newer than DUMP's, replicas receive the value as DUMP
+writes it, without field expiries, which follow as HPEXPIREAT.
 
 A standard payload cannot hold a string's memcached flags and cas (data/items.pyx). MIGRATE sends them as
 IDLETIME flags IDLETIME cas IDLETIME 0. Redis and older Grapevine nodes use only the last IDLETIME.
@@ -139,6 +139,11 @@ cdef int _version_of(Span payload) except -1:
     if crc == 0 and VERSION_UNSUMMED <= version < VERSION_VALKEY:
         return version
     return version if crc == _checksum(span_of(payload.at, payload.len_bytes - 8), True) else 0
+
+
+# Whether a payload of this RDB type and version is no newer than the one that `_effect_restored` would write for the entry.
+cdef bint _suits_replicas(int kind, int version, const Entry *entry) except -1:
+    return version <= VERSION_OLDEST or (kind == value_kind(entry, FIELDS_ALONE) and version <= VERSION_OF_KIND.get(kind, 0))
 
 
 # Replicates the restored value in a form that the oldest supported replica can read.
@@ -289,7 +294,7 @@ cdef int _annotate_and_replicate(Session s, Key *key, RestoreOptions *options, i
 
     if options.tagged and not options.has_note:  # no MULTI may come between the memcached note and its RESTORE
         begin_effects(s)
-    if version <= VERSION_OLDEST or entry == NULL or s.apply_stream or not s.engine.effects.active:
+    if entry == NULL or s.apply_stream or not s.engine.effects.active or _suits_replicas(s.argv[3].at[0], version, entry):
         _effect_restore(s, key, s.argv[3], expire_ms)
     else:
         _effect_restored(s, key, entry, expire_ms)

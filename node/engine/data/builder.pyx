@@ -20,9 +20,10 @@ from node.engine.memory.entry cimport (
     TYPE_SET,
     TYPE_STREAM,
 )
+from node.engine.structures.chunks cimport list_fill
 from node.engine.structures.large cimport object_count, object_free_some
 from node.engine.data.lists cimport list_making, list_making_add, list_making_drop, list_making_put
-from node.engine.structures.members cimport Members, members_count, members_new, members_put
+from node.engine.structures.members cimport Members, members_count, members_new, members_put, members_reserve
 from node.engine.memory.run cimport (
     RUN_INTEGER,
     Item,
@@ -36,7 +37,7 @@ from node.engine.memory.run cimport (
 from node.engine.structures.run_index cimport index_clear, index_repeats
 from node.engine.data.sets cimport set_store_numbers
 from node.engine.memory.span cimport span_of
-from node.engine.structures.stream cimport stream_new
+from node.engine.structures.stream cimport Stream, stream_new, stream_shrink
 from node.engine.structures.zset cimport (
     Zset,
     pair_place,
@@ -49,8 +50,10 @@ from node.engine.structures.zset cimport (
 
 cdef enum:
     FREED_AT_ONCE_MAX = 100000  # elements: a few milliseconds
+    RESERVED_MAX = 1 << 16  # members: their table takes under a millisecond
 
 
+@cython.final
 @cython.no_gc_clear  # __dealloc__ needs the keyspace
 cdef class Builder:
     def __cinit__(self, Keyspace keyspace not None):
@@ -88,7 +91,7 @@ cdef class Builder:
         index_clear(&self.names)
         self.run.used_bytes = self.numbers.used_bytes = 0
         self.has_text = self.is_unordered = False
-        self.count = 0
+        self.count = self.expected = 0
         return 0
 
     # Adds a name to the run, and its value or score unless that is NULL. False: the run has the name already.
@@ -118,6 +121,14 @@ cdef class Builder:
         self.count = members_count(members)
         return self.count > before
 
+    # Whether it has at most so many elements with the next one, as far as is known.
+    cdef bint _stays_within(self, int64_t limit) noexcept:
+        return self.count < limit and self.expected <= limit
+
+    # Spares an empty table its steps of growth.
+    cdef void _reserve(self) noexcept:
+        members_reserve(&self.keyspace.store, <Members *> self.object, min(self.expected, <int64_t> RESERVED_MAX))
+
     # Converts the run to a structure.
     cdef int _grow_up(self) except -1:
         cdef const uint8_t *at = self.run.data
@@ -129,6 +140,8 @@ cdef class Builder:
         self.object = <Object *> members_new(&self.keyspace.store, self.type, sizeof(Members))
         if self.object == NULL:
             raise MemoryError("no memory for a collection")
+        self._reserve()
+
         while at != end:
             checkpoint_quietly(LOOKUP_WORK)
             at = run_next(at, end, &item)
@@ -145,7 +158,7 @@ cdef class Builder:
         if self.object == NULL:
             if (
                 expiry_ms == -1
-                and self.count < self.keyspace.limits.hash_run_fields
+                and self._stays_within(self.keyspace.limits.hash_run_fields)
                 and max(field.len_bytes, value.len_bytes) <= self.keyspace.limits.hash_run_value_bytes
             ):
                 field_item = item_of(field)
@@ -161,24 +174,34 @@ cdef class Builder:
         if self.object != NULL:
             return self._put(member, ENCODING_NONE, span_of(NULL, 0), -1)
         item = item_of(member)
-        return self.add_number(item.integer) if item.kind == RUN_INTEGER else self._add_to_set(member, &item)
-
-    cdef bint add_number(self, int64_t member) except -1:
-        cdef uint8_t digits[24]
-        cdef Item item
-        # Ascending numbers cannot repeat.
-        if (
-            self.object == NULL
-            and self.run.used_bytes == 0
-            and self.count < self.keyspace.limits.set_sorted_members
-            and (self.count == 0 or member > (<int64_t *> self.numbers.data)[self.count - 1])
-        ):
-            buf_append(&self.numbers, &member, sizeof(int64_t))
-            self.count += 1
+        if item.kind == RUN_INTEGER and self._add_ascending(&item.integer, 1):
             return True
+        return self._add_to_set(member, &item)
 
-        item = item_of_int64(member)
-        return self._add_to_set(item_text(&item, digits), &item)
+    cdef Py_ssize_t add_numbers(self, const int64_t *members, Py_ssize_t count) except -1:
+        cdef uint8_t digits[24]
+        cdef Py_ssize_t index
+        cdef Item item
+        for index in range(self._add_ascending(members, count), count):
+            checkpoint_quietly(LOOKUP_WORK)
+            item = item_of_int64(members[index])
+            if not self._add_to_set(item_text(&item, digits), &item):
+                return index
+        return count
+
+    # Adds the first members while the set stays a small one of ascending numbers, which cannot repeat. Returns how many.
+    cdef Py_ssize_t _add_ascending(self, const int64_t *members, Py_ssize_t count) except -1:
+        cdef Py_ssize_t taken = 1, most = min(count, self.keyspace.limits.set_sorted_members - self.count)
+        if self.object != NULL or self.run.used_bytes != 0 or most <= 0:
+            return 0
+        if self.count > 0 and members[0] <= (<int64_t *> self.numbers.data)[self.count - 1]:
+            return 0
+
+        while taken < most and members[taken - 1] < members[taken]:
+            taken += 1
+        buf_append(&self.numbers, members, taken * sizeof(int64_t))
+        self.count += taken
+        return taken
 
     cdef bint _add_to_set(self, Span member, const Item *item) except -1:
         cdef Item number
@@ -195,7 +218,8 @@ cdef class Builder:
 
         self.has_text = self.has_text or item.kind != RUN_INTEGER
         if self.has_text:
-            fits = self.count < self.keyspace.limits.set_run_members and member.len_bytes <= self.keyspace.limits.set_run_value_bytes
+            fits = self._stays_within(self.keyspace.limits.set_run_members)
+            fits &= member.len_bytes <= self.keyspace.limits.set_run_value_bytes
         else:
             fits = self.count < self.keyspace.limits.set_sorted_members
         if not fits:
@@ -210,9 +234,18 @@ cdef class Builder:
 
     cdef bint add_item(self, Span item) except -1:
         cdef Item made = item_of(item)
-        list_making_add(&self.items, &made, False)
-        self.count += 1
+        self.add_items(&made, 1)
         return True
+
+    cdef int add_items(self, const Item *items, Py_ssize_t count) except -1:
+        cdef Py_ssize_t added = 0
+        while added < count:
+            list_making_add(&self.items, &items[added], False)
+            added += 1
+            if added < count and self.items.chunks != NULL:
+                added += list_fill(self.items.chunks, items + added, count - added)
+        self.count += count
+        return 0
 
     cdef bint _follows_last_pair(self, Span member, double score) noexcept:
         cdef Span last = span_of(self.run.data + self.last_pair_offset, self.run.used_bytes - self.last_pair_offset)
@@ -222,7 +255,7 @@ cdef class Builder:
         cdef Py_ssize_t offset = self.run.used_bytes
         cdef Item member_item, score_item
         cdef bint fits = (
-            self.count < self.keyspace.limits.zset_run_members and member.len_bytes <= self.keyspace.limits.zset_run_value_bytes
+            self._stays_within(self.keyspace.limits.zset_run_members) and member.len_bytes <= self.keyspace.limits.zset_run_value_bytes
         )
         cdef bint is_minus_zero = score == 0 and signbit(score)
 
@@ -241,6 +274,8 @@ cdef class Builder:
         if self.object == NULL:
             self.object = <Object *> zset_from_run(&self.keyspace.store, span_of(self.run.data, self.run.used_bytes))
             self.run.used_bytes = 0
+            if self.count == 0:
+                self._reserve()
         if zset_find(&self.keyspace.store, <Zset *> self.object, member) != NULL:
             return False
 
@@ -261,6 +296,8 @@ cdef class Builder:
             return False
         if self.is_unordered and zset_to_run(<Zset *> value, self.keyspace.limits.zset_run_value_bytes, &self.run):
             value = NULL
+        if self.type == TYPE_STREAM:
+            stream_shrink(self.keyspace.store.heap, <Stream *> value)
 
         if self.type == TYPE_LIST:
             list_making_put(&self.items, self.keyspace, database, key, expire_ms)

@@ -22,6 +22,7 @@ from node.engine.data.rdb_values cimport (
 from node.engine.memory.buf cimport Buf, buf_append, buf_append_span, buf_drop_front, buf_free
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.rdb_length cimport write_length
+from node.engine.memory.run cimport Item
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.structures.stream cimport Stream
 from node.engine.structures.stream_id cimport StreamId
@@ -170,10 +171,13 @@ cdef class EntryCopier(Decoder):
     cdef int _add(self, Span name, Span value) except -1:
         return 0
 
-    cdef int _add_number(self, int64_t member) except -1:
+    cdef int _add_items(self, const Item *items, Py_ssize_t count) except -1:
         return 0
 
-    cdef int _add_score(self, double score) except -1:
+    cdef int _add_numbers(self, const int64_t *members, Py_ssize_t count) except -1:
+        return 0
+
+    cdef int _add_score(self, Span member, double score) except -1:
         return 0
 
     cdef bint _pass_string(self) except -1:

@@ -38,15 +38,26 @@ from node.engine.structures.groups cimport (
     stream_group_at,
 )
 from node.engine.structures.ordered cimport OrderedCursor, ordered_next
-from node.engine.structures.packed cimport PACKED_LISTPACK, Packed, packed_next, packed_open
+from node.engine.structures.packed cimport PACKED_LISTPACK, Packed, listpack_next, packed_open
 from node.engine.data.rdb_write cimport write_text
 from node.engine.memory.rdb_length cimport write_length
-from node.engine.memory.run cimport RUN_INTEGER, Item, item_bytes, item_of_int64, item_text, item_write, run_next, run_skip
+from node.engine.memory.run cimport (
+    RUN_INTEGER,
+    Item,
+    item_bytes,
+    item_of,
+    item_of_int64,
+    item_text,
+    item_write,
+    run_next,
+    run_skip,
+)
 from node.engine.structures.stream cimport (
     StreamNode,
     StreamWalk,
     node_walk,
     stream_append,
+    stream_append_alike,
     stream_node,
     stream_walk_any,
 )
@@ -66,6 +77,8 @@ cdef enum:
     FLAG_DELETED = 1
     FLAG_SAME_FIELDS = 2
     RECORDS_PER_STEP = 1000
+    BATCH_ENTRIES = 128
+    BATCH_VALUES = 512
     FIELDS_MAX = 1 << 26  # per entry: a field takes two bytes of a listpack, which is at most 1 GB
 
 
@@ -326,7 +339,7 @@ cdef inline bint _read_number(Packed *packed, int64_t *value) noexcept nogil:
         value[0] = packed.at[0]
         packed.at += 2
         return True
-    if packed_next(packed, &item) != 1 or item.kind != RUN_INTEGER:
+    if listpack_next(packed, &item) != 1 or item.kind != RUN_INTEGER:
         return False
     value[0] = item.integer
     return True
@@ -335,10 +348,52 @@ cdef inline bint _read_number(Packed *packed, int64_t *value) noexcept nogil:
 # Reads one element as text. An integer is formatted into `digits` (24 bytes).
 cdef bint _read_text(Packed *packed, Span *into, uint8_t *digits) noexcept nogil:
     cdef Item item
-    if packed_next(packed, &item) != 1:
+    if listpack_next(packed, &item) != 1:
         return False
     into[0] = item_text(&item, digits)
     return True
+
+
+# Reads a live entry that has the node's `field_count` fields. False: something else is next, which may be damaged.
+cdef inline bint _read_alike(Packed *packed, StreamId master, int64_t field_count, StreamId *id, Item *values) noexcept nogil:
+    cdef int64_t flags, ms, seq, elements, index
+    if not (_read_number(packed, &flags) and flags == FLAG_SAME_FIELDS and _read_number(packed, &ms) and _read_number(packed, &seq)):
+        return False
+    id[0] = id_of(master.ms + <uint64_t> ms, master.seq + <uint64_t> seq)
+
+    for index in range(field_count):
+        if listpack_next(packed, &values[index]) != 1:
+            return False
+        if values[index].kind != RUN_INTEGER:
+            values[index] = item_of(values[index].text)
+    return _read_number(packed, &elements) and elements == field_count + 3
+
+
+# Appends the next entries in batches, while `_read_alike` accepts them and they fit into the last node. Returns how many.
+cdef int64_t _append_alike(
+    Heap *heap, Stream *s, Packed *packed, StreamId master, int64_t field_count, int64_t node_bytes, int64_t node_entries
+) except -1:
+    cdef StreamId ids[BATCH_ENTRIES]
+    cdef const uint8_t *ends[BATCH_ENTRIES]
+    cdef Item values[BATCH_VALUES]
+    cdef uint32_t count, taken, most = <uint32_t> min(<int64_t> BATCH_ENTRIES, BATCH_VALUES // field_count)
+    cdef int64_t total = 0
+    cdef Packed ahead
+    while True:
+        ahead, count = packed[0], 0
+        while count < most and _read_alike(&ahead, master, field_count, &ids[count], &values[count * field_count]):
+            if id_compare(ids[count], ids[count - 1] if count else s.last_id) <= 0:
+                break
+            ends[count] = ahead.at
+            count += 1
+        checkpoint(ITEM_WORK * count * field_count + (ahead.at - packed.at))
+
+        taken = stream_append_alike(heap, s, ids, values, count, node_bytes, node_entries) if count else 0
+        if taken > 0:
+            packed.at = ends[taken - 1]
+        total += taken
+        if taken == 0 or taken < most:
+            return total
 
 
 cdef bint read_stream_node(
@@ -404,6 +459,10 @@ cdef bint read_stream_node(
             if not stream_append(heap, s, id, pair, <uint32_t> count, node_bytes, entries_max):
                 raise MemoryError("no memory for an entry of a stream")
             entries_max = node_entries
+
+            # Usually the other entries of a node have the fields of its first one.
+            if flags & FLAG_SAME_FIELDS and stream_node(s, s.nodes.count - 1).total == 1:
+                live -= _append_alike(heap, s, &packed, master, field_count, node_bytes, node_entries)
     finally:
         buf_free(&names)
         buf_free(&pairs)

@@ -5,6 +5,7 @@ from node.engine.memory.buf cimport Buf
 from node.engine.data.builder cimport Builder
 from node.engine.structures.groups cimport StreamConsumer, StreamGroup
 from node.engine.data.keyspace cimport Key, Keyspace
+from node.engine.memory.run cimport Item
 from node.engine.memory.span cimport Span
 from node.engine.structures.stream cimport Stream
 from node.engine.structures.stream_id cimport StreamId
@@ -103,9 +104,11 @@ cdef class ValueReader:
     cdef bint _raw_id(self, StreamId *id) noexcept
     cdef bint _id(self, StreamId *id) except -1
     cdef int _blob(self, Span blob) except -1
+    # Every element of a list, set, hash or sorted set goes through one of these four. A subclass may drop them.
     cdef int _add(self, Span name, Span value) except -1
-    cdef int _add_number(self, int64_t member) except -1
-    cdef int _add_score(self, double score) except -1
+    cdef int _add_items(self, const Item *items, Py_ssize_t count) except -1
+    cdef int _add_numbers(self, const int64_t *members, Py_ssize_t count) except -1
+    cdef int _add_score(self, Span member, double score) except -1
     cdef double _score_of(self, Span text) except? -1
     cdef bint _fixed(self, Py_ssize_t want_bytes, const uint8_t **at) noexcept
     cdef bint _length(self, uint64_t *value, bint *special) except -1

@@ -28,7 +28,7 @@ from libc.stdint cimport int8_t, int16_t, int32_t
 from libc.stdint cimport uint32_t
 from libc.string cimport memcpy
 
-from node.engine.memory.checkpoints cimport LOOKUP_WORK, checkpoint
+from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint
 from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.entry cimport TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_STREAM, TYPE_ZSET
 from node.engine.structures.groups cimport (
@@ -46,9 +46,18 @@ from node.engine.structures.groups cimport (
 from node.engine.memory.lzf cimport LZF_GROWTH_MAX, lzf_unpack
 from node.engine.memory.pages cimport LARGE_BYTES, begin_spending, end_spending, move_long
 from node.engine.memory.value cimport Value, value_bytes
-from node.engine.structures.packed cimport PACKED_INTSET, PACKED_LISTPACK, PACKED_ZIPLIST, Packed, packed_next, packed_open
+from node.engine.structures.packed cimport (
+    PACKED_INTSET,
+    PACKED_LISTPACK,
+    PACKED_ZIPLIST,
+    Packed,
+    listpack_next,
+    packed_next,
+    packed_numbers,
+    packed_open,
+)
 from node.engine.data.rdb_stream cimport read_raw_id, read_stream_node
-from node.engine.memory.run cimport RUN_INTEGER, Item, item_text
+from node.engine.memory.run cimport RUN_INTEGER, RUN_TEXT, item_of, item_text
 from node.engine.memory.span cimport int64_to_bytes, span_bytes, span_of
 from node.engine.structures.released cimport next_position, released_name
 from node.engine.structures.stream cimport stream_edge
@@ -118,6 +127,8 @@ cdef enum:
 
 cdef enum:
     PIECE_BYTES_MAX = 512  # of a piece that has several short elements
+    BATCH_ITEMS = 64
+    BATCH_NUMBERS = 512
 
 cdef uint64_t STRING_BYTES_MAX = 0xFFFFFF00ULL  # what an entry can hold. proto-max-bulk-len may be raised, and limits no stream node
 cdef uint64_t UNPACKED_BYTES_MAX = 512 << 20  # lower, because these bytes are allocated without having arrived
@@ -226,25 +237,105 @@ cdef inline bint _short_string(ValueReader reader, Span *value) noexcept:
     return True
 
 
-# Takes the next elements of a plain list, set or hash as one piece, while they consist of short strings. False: there was none.
+# The same, but it also reads an integer, which it leaves without a text.
+cdef inline bint _short_item(ValueReader reader, Item *item) noexcept:
+    cdef const uint8_t *at = reader._cursor
+    cdef int16_t medium
+    cdef int32_t large
+    if _short_string(reader, &item.text):
+        item.kind = RUN_TEXT
+        return True
+    if at == reader._end or not 0xC0 <= at[0] <= 0xC0 | PACKED_INT32 or reader._end - at <= 1 << (at[0] & 3):
+        return False
+
+    item.kind = RUN_INTEGER
+    if at[0] & 3 == PACKED_INT8:
+        item.integer = <int8_t> at[1]
+    elif at[0] & 3 == PACKED_INT16:
+        memcpy(&medium, at + 1, 2)
+        item.integer = medium
+    else:
+        memcpy(&large, at + 1, 4)
+        item.integer = large
+    reader._cursor = at + 1 + (1 << (at[0] & 3))
+    return True
+
+
+# Takes the next elements of a plain collection as one piece, while they are short. False: there was none.
 cdef bint _add_short_elements(ValueReader reader) except -1:
     cdef const uint8_t *begin = reader._cursor
     cdef const uint8_t *taken = begin
-    cdef Span name, value = span_of(NULL, 0)
-    if reader._kind != KIND_LIST and reader._kind != KIND_SET and reader._kind != KIND_HASH:
+    if reader._kind == KIND_LIST:
+        _add_short_items(reader)
+    elif reader._kind == KIND_SET or reader._kind == KIND_HASH or reader._kind == KIND_ZSET:
+        while reader._left > 0 and taken - begin < PIECE_BYTES_MAX and _add_short_member(reader):
+            reader._left -= 1
+            taken = reader._cursor
+        reader._cursor = taken
+
+    if reader._cursor != begin and reader._left == 0:
+        reader._piece = PIECE_NONE
+    return reader._cursor != begin
+
+
+cdef inline int _add_short_items(ValueReader reader) except -1:
+    cdef Item items[BATCH_ITEMS]
+    cdef Py_ssize_t count = 0, most = <Py_ssize_t> min(reader._left, <uint64_t> BATCH_ITEMS)
+    while count < most and _short_item(reader, &items[count]):
+        if items[count].kind == RUN_TEXT:
+            items[count] = item_of(items[count].text)
+        count += 1
+
+    reader._left -= count
+    return reader._add_items(items, count)
+
+
+# False: no whole short member is next, and the cursor may have moved.
+cdef inline bint _add_short_member(ValueReader reader) except -1:
+    cdef uint8_t digits[24]
+    cdef uint8_t value_digits[24]
+    cdef Item name, value
+    cdef double score
+    if not _short_item(reader, &name):
         return False
 
-    while reader._left > 0 and taken - begin < PIECE_BYTES_MAX:
-        if not _short_string(reader, &name) or (reader._kind == KIND_HASH and not _short_string(reader, &value)):
-            break
-        reader._add(name, value)
-        reader._left -= 1
-        taken = reader._cursor
+    if reader._kind == KIND_SET:
+        reader._add(item_text(&name, digits), span_of(NULL, 0))
+    elif reader._kind == KIND_HASH:
+        if not _short_item(reader, &value):
+            return False
+        reader._add(item_text(&name, digits), item_text(&value, value_digits))
+    else:
+        if reader._end - reader._cursor < 8:
+            return False
+        memcpy(&score, reader._cursor, 8)
+        reader._cursor += 8
+        reader._add_score(item_text(&name, digits), score)
+    return True
 
-    reader._cursor = taken
-    if reader._left == 0:
-        reader._piece = PIECE_NONE
-    return taken != begin
+
+cdef int _add_intset(ValueReader reader, Packed *packed) except -1:
+    cdef int64_t numbers[BATCH_NUMBERS]
+    cdef Py_ssize_t count
+    while (count := packed_numbers(packed, numbers, BATCH_NUMBERS)) > 0:
+        checkpoint(ITEM_WORK + count * sizeof(int64_t))
+        reader._add_numbers(numbers, count)
+    return 0
+
+
+# Adds a list's elements up to the end of the listpack, or up to a damaged one.
+cdef int _add_listpack_items(ValueReader reader, Packed *packed) except -1:
+    cdef Item items[BATCH_ITEMS]
+    cdef Py_ssize_t count = BATCH_ITEMS
+    while count == BATCH_ITEMS:
+        count = 0
+        while count < BATCH_ITEMS and listpack_next(packed, &items[count]) == 1:
+            checkpoint(LOOKUP_WORK)
+            if items[count].kind == RUN_TEXT:
+                items[count] = item_of(items[count].text)
+            count += 1
+        reader._add_items(items, count)
+    return 0
 
 
 cdef int _put_large_string(ValueReader reader, int database, Key *key, int64_t expire_ms) except -1:
@@ -328,7 +419,7 @@ cdef class ValueReader:
             if not self._fixed(8, &at):
                 return False
             memcpy(&score, at, 8)
-            self._add_score(score)
+            self._add_score(span_of(self._first.data, self._first.used_bytes), score)
             return self._next_element()
         if self._piece == PIECE_SCORE_TEXT:
             if not self._fixed(1, &at):
@@ -341,7 +432,7 @@ cdef class ValueReader:
                 score = self._score_of(span_of(at, <Py_ssize_t> number))
             elif number == 253:
                 raise self._damage("a score that is no number")
-            self._add_score(score)
+            self._add_score(span_of(self._first.data, self._first.used_bytes), score)
             return self._next_element()
         if self._piece == PIECE_STRING:
             if not self._string(&self._string_value):
@@ -355,6 +446,8 @@ cdef class ValueReader:
         if self._piece == PIECE_COUNT:
             if not self._plain_length(&self._left):
                 return False
+            # The count is a stranger's, so it is believed only as far as the bytes have arrived.
+            self._builder.expected = <int64_t> min(self._left, <uint64_t> (self._end - self._cursor) // 2)
             self._left += 1
             return self._next_element()
         if self._piece in (PIECE_MODULE, PIECE_MODULE_FIELD):
@@ -783,7 +876,6 @@ cdef class ValueReader:
         cdef uint8_t other_scratch[24]
         cdef int form = PACKED_LISTPACK
         cdef int got
-        cdef Span text
         cdef double score
         if self._kind == KIND_SET_INTSET:
             form = PACKED_INTSET
@@ -791,6 +883,11 @@ cdef class ValueReader:
             form = PACKED_ZIPLIST
         if not packed_open(&packed, form, blob):
             raise self._damage(f"a packed {KIND_NAMES[self._kind]} of {blob.len_bytes} bytes is damaged")
+        if form == PACKED_INTSET:
+            return _add_intset(self, &packed)
+        if form == PACKED_LISTPACK and self._builder.type == TYPE_LIST:
+            _add_listpack_items(self, &packed)
+
         while True:
             checkpoint(LOOKUP_WORK)
             got = packed_next(&packed, &item)
@@ -807,14 +904,9 @@ cdef class ValueReader:
                     got = -1
             if got == -1:
                 raise self._damage(f"a packed {KIND_NAMES[self._kind]} of {blob.len_bytes} bytes is damaged")
-            if form == PACKED_INTSET:
-                self._add_number(item.integer)
-            elif self._builder.type == TYPE_ZSET:
-                text = item_text(&item, scratch)
-                self._first.used_bytes = 0
-                buf_append(&self._first, text.at, text.len_bytes)
+            if self._builder.type == TYPE_ZSET:
                 score = <double> other.integer if other.kind == RUN_INTEGER else self._score_of(other.text)
-                self._add_score(score)
+                self._add_score(item_text(&item, scratch), score)
             elif self._builder.type == TYPE_HASH:
                 self._add(item_text(&item, scratch), item_text(&other, other_scratch))
             else:
@@ -840,13 +932,16 @@ cdef class ValueReader:
             raise self._damage(f"{span_bytes(name)[:40]!r} is twice in a {KIND_NAMES[self._kind]}")
         return 0
 
-    cdef int _add_number(self, int64_t member) except -1:
-        if not self._builder.add_number(member):
-            raise self._damage(f"{member} is twice in a set")
+    cdef int _add_items(self, const Item *items, Py_ssize_t count) except -1:
+        return self._builder.add_items(items, count)
+
+    cdef int _add_numbers(self, const int64_t *members, Py_ssize_t count) except -1:
+        cdef Py_ssize_t added = self._builder.add_numbers(members, count)
+        if added < count:
+            raise self._damage(f"{members[added]} is twice in a set")
         return 0
 
-    cdef int _add_score(self, double score) except -1:
-        cdef Span member = span_of(self._first.data, self._first.used_bytes)
+    cdef int _add_score(self, Span member, double score) except -1:
         if score != score:
             raise self._damage("a score that is no number")
         if not self._builder.add_scored(member, score):

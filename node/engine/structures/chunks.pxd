@@ -83,6 +83,8 @@ cdef inline void list_item(const List *l, const ListCursor *cursor, Item *item) 
 
 # --- changing. 0: no memory, nothing changed. An element's text must be shorter than 4 GiB - 64. -----------------
 cdef bint list_push(Heap *heap, List *l, const Item *item, bint front) noexcept nogil
+# Appends the first items, as long as the last chunk has room for them. Returns how many. It allocates nothing.
+cdef Py_ssize_t list_fill(List *l, const Item *items, Py_ssize_t count) noexcept nogil
 # Inserts before or after the element at the cursor, and puts the cursor on the new element.
 cdef bint list_insert(Heap *heap, List *l, ListCursor *cursor, const Item *item, bint behind) noexcept nogil
 # The cursor stays on the element.

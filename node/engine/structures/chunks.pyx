@@ -449,6 +449,30 @@ cdef bint list_push(Heap *heap, List *l, const Item *item, bint front) noexcept 
     return True
 
 
+cdef Py_ssize_t list_fill(List *l, const Item *items, Py_ssize_t count) noexcept nogil:
+    if l.directory.count == 0 or l.head.reading != 0:
+        return 0
+    cdef ListChunk *chunk = list_chunk(l, l.directory.count - 1)
+    if chunk.room > CHUNK_ROOM_MAX:  # it was made for one large element
+        return 0
+
+    cdef uint8_t *begin = chunk_bytes(chunk) + chunk.end
+    cdef uint8_t *end = chunk_bytes(chunk) + chunk.room
+    cdef uint8_t *at = begin
+    cdef Py_ssize_t len_bytes, taken = 0
+    while taken < count:
+        len_bytes = item_bytes(&items[taken])
+        if len_bytes + back_bytes(len_bytes) > end - at:
+            break
+        at = _write_back(item_write(at, &items[taken]), len_bytes)
+        taken += 1
+
+    chunk.end += <uint32_t> (at - begin)
+    l.item_bytes += <uint64_t> (at - begin)
+    _count_items(l, l.directory.count - 1, <int32_t> taken)
+    return taken
+
+
 # Moves the elements from offset `at` on into a new chunk after this one. Neither part may be empty.
 cdef bint _split(Heap *heap, List *l, uint32_t index, uint32_t at) noexcept nogil:
     cdef ListChunk *chunk = _own(heap, l, index)

@@ -83,16 +83,27 @@ cdef void intset_merge(uint8_t *run, Py_ssize_t old_bytes, const int64_t *number
 
 
 cdef int intset_write(Buf *run, const int64_t *numbers, Py_ssize_t count) except -1:
-    cdef Py_ssize_t rank, size = _element_bytes(numbers, count)
-    cdef uint8_t *at
+    cdef Py_ssize_t size = _element_bytes(numbers, count)
     buf_reserve(run, count * size)
     count_run_work(count * size)
 
-    at = run.data
-    for rank in range(count):
-        integer_write(at + rank * size, numbers[rank], size)
+    # With a constant size, the loop has no branch.
+    if size == 3:
+        _write_all(run.data, numbers, count, 3)
+    elif size == 4:
+        _write_all(run.data, numbers, count, 4)
+    elif size == 5:
+        _write_all(run.data, numbers, count, 5)
+    else:
+        _write_all(run.data, numbers, count, size)
     run.used_bytes = count * size
     return 0
+
+
+cdef inline void _write_all(uint8_t *at, const int64_t *numbers, Py_ssize_t count, Py_ssize_t size) noexcept nogil:
+    cdef Py_ssize_t rank
+    for rank in range(count):
+        integer_write(at + rank * size, numbers[rank], size)
 
 
 # --- sorting ----------------------------------------------------------------------------------------------

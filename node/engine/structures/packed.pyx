@@ -9,10 +9,10 @@ The counts in a header are not trusted. An element is returned only if all of it
 Source: https://github.com/antirez/listpack, https://rdb.fnordig.de/file_format.html
 """
 
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint32_t
 from libc.string cimport memcpy
 
-from node.engine.memory.run cimport RUN_INTEGER, RUN_TEXT, run_next
+from node.engine.memory.run cimport RUN_INTEGER, RUN_TEXT
 from node.engine.memory.span cimport span_of
 
 
@@ -48,27 +48,6 @@ cdef inline int64_t _read_signed(const uint8_t *at, int width) noexcept nogil:
     cdef uint64_t bits = 0
     memcpy(&bits, at, width)
     return <int64_t> (bits << (64 - 8 * width)) >> (64 - 8 * width)
-
-
-cdef int _listpack_next(Packed *packed, Item *item) noexcept nogil:
-    cdef const uint8_t *after
-    cdef uint64_t element_bytes, back = 0
-    cdef int _byte
-    if packed.at[0] >= 0xF5:
-        return -1
-    after = run_next(packed.at, packed.end, item)
-    if after == NULL:
-        return -1
-    # The back length: seven bits a byte, the highest first; all but the first byte have their top bit set.
-    element_bytes = <uint64_t> (after - packed.at)
-    # The value decides where it ends: some servers put a zero byte before 16,383, 2,097,151 and 268,435,455, and others do not.
-    for _byte in range(min(packed.end - after, 5)):
-        back = (back << 7) | (after[0] & 0x7F)
-        after += 1
-        if back == element_bytes:
-            packed.at = after
-            return 1
-    return -1
 
 
 cdef int _ziplist_next(Packed *packed, Item *item) noexcept nogil:
@@ -122,16 +101,19 @@ cdef int packed_next(Packed *packed, Item *item) noexcept nogil:
     item.text = span_of(NULL, 0)
     if packed.at == packed.end:
         return 0
-    if packed.form == PACKED_LISTPACK:
-        return _listpack_next(packed, item)
-    if packed.form == PACKED_ZIPLIST:
-        return _ziplist_next(packed, item)
-    item.kind = RUN_INTEGER
+    return listpack_next(packed, item) if packed.form == PACKED_LISTPACK else _ziplist_next(packed, item)
+
+
+cdef Py_ssize_t packed_numbers(Packed *packed, int64_t *numbers, Py_ssize_t most) noexcept nogil:
+    cdef Py_ssize_t index, count = min(most, (packed.end - packed.at) // packed.width)
+    cdef const uint8_t *at = packed.at
     if packed.width == 2:  # with a constant width, the copy is one instruction
-        item.integer = _read_signed(packed.at, 2)
+        for index in range(count):
+            numbers[index] = _read_signed(at + 2 * index, 2)
     elif packed.width == 4:
-        item.integer = _read_signed(packed.at, 4)
+        for index in range(count):
+            numbers[index] = _read_signed(at + 4 * index, 4)
     else:
-        item.integer = _read_signed(packed.at, 8)
-    packed.at += packed.width
-    return 1
+        memcpy(numbers, at, <size_t> count * sizeof(int64_t))
+    packed.at += count * packed.width
+    return count

@@ -4,6 +4,7 @@ from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from node.engine.memory.alloc cimport Heap
 from node.engine.memory.directory cimport Directory, directory_at, word_block
 from node.engine.structures.object cimport Delivery, Object
+from node.engine.memory.run cimport Item
 from node.engine.memory.span cimport Span
 from node.engine.memory.moves cimport Mover, Progress
 from node.engine.structures.stream_id cimport StreamId
@@ -89,6 +90,13 @@ cdef StreamId stream_edge(const Stream *s, bint front) noexcept nogil  # first o
 cdef bint stream_append(
     Heap *heap, Stream *s, StreamId id, const Span *pairs, uint32_t count, int64_t node_bytes, int64_t node_entries
 ) noexcept nogil
+# Does the same for several entries that have the fields of the last node's first entry. `values` has those of one entry after the
+# other, as item_of gives them, and the ids ascend. Returns how many it has appended. It stops where a new node might begin, and
+# without memory, so the caller goes on with stream_append.
+cdef uint32_t stream_append_alike(
+    Heap *heap, Stream *s, const StreamId *ids, const Item *values, uint32_t count, int64_t node_bytes, int64_t node_entries
+) noexcept nogil
+cdef void stream_shrink(Heap *heap, Stream *s) noexcept nogil  # frees the unused space of the last node
 # Removes an entry. The caller must update first_id and deleted_id. 0: the entry does not exist.
 cdef bint stream_delete(Heap *heap, Stream *s, StreamId id) noexcept nogil
 

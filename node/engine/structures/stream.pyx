@@ -52,7 +52,7 @@ from node.engine.memory.directory cimport (
 )
 from node.engine.memory.entry cimport TYPE_STREAM
 from node.engine.structures.groups cimport group_audit, group_compact, group_copy, group_free_some, stream_group_at
-from node.engine.memory.run cimport Item, item_bytes, item_equal, item_of, item_of_int64, item_write, run_next, run_skip
+from node.engine.memory.run cimport RUN_TEXT, item_bytes, item_equal, item_of, item_of_int64, item_write, run_next, run_skip
 from node.engine.memory.moves cimport VISIT_NS, may_move, move_block, next_stage
 from node.engine.structures.object cimport object_move
 from node.engine.structures.stream_id cimport id_compare, id_of
@@ -70,6 +70,9 @@ cdef enum:
     NODE_ROOM_MIN = 128
     LISTPACK_FRAME_BYTES = 7
     LISTPACK_BYTES_MAX = 1 << 30
+    ID_BYTES_MAX = 20  # two varints
+    NUMBER_BYTES_MAX = 20  # as text
+    COUNTS_BYTES_MAX = 10  # of the two counts at the front of a listpack
     NODE_COST = 4  # freeing a node takes as long as freeing this many small blocks
 
 
@@ -538,11 +541,7 @@ cdef bint _open_node(Heap *heap, Stream *s, StreamId id, const Span *pairs, uint
         item = item_of(pairs[2 * index])
         need += <uint32_t> item_bytes(&item)
         packed += _packed_bytes(&item)
-    # The previous node is now complete, so free its unused space.
-    if s.nodes.count > 0:
-        node = stream_node(s, s.nodes.count - 1)
-        if heap_block_bytes(node, sizeof(StreamNode) + node.end) < heap_block_bytes(node, sizeof(StreamNode) + node.room):
-            _node_resize(heap, s, s.nodes.count - 1, node.end)
+    stream_shrink(heap, s)  # the previous node is now complete
     node = _node_new(heap, s, max(need + entry_bytes, <uint32_t> NODE_ROOM_MIN))
     if node == NULL:
         return False
@@ -574,6 +573,28 @@ cdef bint _wants_node(const Stream *s, uint64_t text_bytes, int64_t node_bytes, 
     )
 
 
+# Writes an entry's flags and its id, and returns the position after them.
+cdef inline uint8_t *_write_head(uint8_t *at, StreamId id, StreamId last, bint is_first, bint same) noexcept nogil:
+    cdef uint8_t form = (NEXT if id.seq == last.seq + 1 else HIGHER) if id.ms == last.ms else (LATER if id.seq == 0 else ANY)
+    if is_first:
+        form = NEXT
+    at[0] = form | (SAME_FIELDS if same else 0)
+    at += 1
+
+    if form == HIGHER:
+        at = _write_varint(at, id.seq - last.seq)
+    elif form != NEXT:
+        at = _write_varint(at, id.ms - last.ms)
+        if form == ANY:
+            at = _write_varint(at, id.seq)
+    return at
+
+
+# What the same takes in a listpack.
+cdef inline uint32_t _packed_head(StreamId id, StreamId first) noexcept nogil:
+    return _packed_number(0) + _packed_number(<int64_t> (id.ms - first.ms)) + _packed_number(<int64_t> (id.seq - first.seq))
+
+
 cdef bint stream_append(
     Heap *heap, Stream *s, StreamId id, const Span *pairs, uint32_t count, int64_t node_bytes, int64_t node_entries
 ) noexcept nogil:
@@ -583,7 +604,6 @@ cdef bint stream_append(
     cdef StreamNode *node
     cdef uint64_t *word
     cdef uint8_t *at
-    cdef uint8_t form
     cdef Item item
     for index in range(2 * count):
         text_bytes += <uint64_t> pairs[index].len_bytes
@@ -595,7 +615,7 @@ cdef bint stream_append(
             need += <uint32_t> item_bytes(&item)
     if not same:
         need += _varint_bytes(count)
-    need += 20  # for the longest encoded id; unused space is freed when the node is complete
+    need += ID_BYTES_MAX  # unused space is freed when the node is complete
     if opened and not _open_node(heap, s, id, pairs, count, need):
         return False
     last = s.nodes.count - 1
@@ -606,20 +626,9 @@ cdef bint stream_append(
             return False
     else:
         node = stream_own(heap, s, last)
-    at = _bytes_of(node) + node.end
-    form = (NEXT if id.seq == node.last.seq + 1 else HIGHER) if id.ms == node.last.ms else (LATER if id.seq == 0 else ANY)
-    if node.total == 0:
-        form = NEXT
-    at[0] = form | (SAME_FIELDS if same else 0)
-    at += 1
-    if form == HIGHER:
-        at = _write_varint(at, id.seq - node.last.seq)
-    elif form != NEXT:
-        at = _write_varint(at, id.ms - node.last.ms)
-        if form == ANY:
-            at = _write_varint(at, id.seq)
+    at = _write_head(_bytes_of(node) + node.end, id, node.last, node.total == 0, same)
     # Add up the entry's size in a listpack: flags, the id's differences from the first id, the values, the number of elements.
-    packed = _packed_number(0) + _packed_number(<int64_t> (id.ms - node.first.ms)) + _packed_number(<int64_t> (id.seq - node.first.seq))
+    packed = _packed_head(id, node.first)
     if same:
         packed += _packed_number(<int64_t> count + 3)
     else:
@@ -642,6 +651,95 @@ cdef bint stream_append(
     if s.length == 1:
         s.first_id = id
     return True
+
+
+# The number of fields that the node's first entry has. `text_bytes` gets the most that their names take as texts.
+cdef uint32_t _first_fields(StreamNode *node, uint64_t *text_bytes) noexcept nogil:
+    cdef uint64_t count, _index
+    cdef const uint8_t *at = _read_varint(_bytes_of(node), &count)
+    cdef Item name
+    text_bytes[0] = 0
+    for _index in range(count):
+        at = run_next(at, _bytes_of(node) + node.end, &name)
+        text_bytes[0] += _most_text_bytes(&name)
+    return <uint32_t> count
+
+
+cdef inline uint64_t _most_text_bytes(const Item *item) noexcept nogil:
+    return <uint64_t> item.text.len_bytes if item.kind == RUN_TEXT else NUMBER_BYTES_MAX
+
+
+cdef uint32_t stream_append_alike(
+    Heap *heap, Stream *s, const StreamId *ids, const Item *values, uint32_t count, int64_t node_bytes, int64_t node_entries
+) noexcept nogil:
+    cdef uint32_t last = s.nodes.count - 1
+    cdef StreamNode *node = stream_node(s, last)
+    cdef uint64_t name_bytes
+    cdef uint32_t field_count = _first_fields(node, &name_bytes)
+    cdef int64_t entries_max = node_entries if 0 < node_entries < NODE_ENTRIES_MAX else NODE_ENTRIES_MAX
+    cdef int64_t bytes_max = node_bytes if 0 < node_bytes < LISTPACK_BYTES_MAX else LISTPACK_BYTES_MAX
+    count = <uint32_t> min(<int64_t> count, max(0, entries_max - node.total))
+
+    # Take the entries for which `_wants_node` would certainly be false.
+    cdef const Item *value = values
+    cdef uint64_t listpack_bytes = node.listpack_bytes, need = 0, text_bytes, value_bytes, packed
+    cdef uint32_t taken = 0, _field
+    cdef Py_ssize_t len_bytes
+    while taken < count:
+        text_bytes, value_bytes = name_bytes, 0
+        packed = _packed_head(ids[taken], node.first) + _packed_number(<int64_t> field_count + 3)
+        for _field in range(field_count):
+            len_bytes = item_bytes(value)
+            text_bytes += _most_text_bytes(value)
+            value_bytes += len_bytes
+            packed += len_bytes + back_bytes(len_bytes)
+            value += 1
+        if LISTPACK_FRAME_BYTES + COUNTS_BYTES_MAX + listpack_bytes + text_bytes >= <uint64_t> bytes_max:
+            break
+        listpack_bytes += packed
+        need += 1 + ID_BYTES_MAX + value_bytes
+        taken += 1
+
+    if taken == 0:
+        return 0
+    if node.room - node.end >= need:
+        node = stream_own(heap, s, last)
+    elif (node := _node_resize(heap, s, last, max(node.end + <uint32_t> need, node.room + node.room // 2))) == NULL:
+        return 0
+
+    _write_alike(node, ids, values, taken, field_count)
+    node.listpack_bytes = <uint32_t> listpack_bytes
+    directory_at(&s.nodes, last)[0] = word_of(node, word_count(directory_at(&s.nodes, last)[0]) + taken)
+    if s.length == 0:
+        s.first_id = ids[0]
+    s.length += taken
+    s.added += taken
+    s.last_id = node.last
+    return taken
+
+
+cdef void _write_alike(StreamNode *node, const StreamId *ids, const Item *value, uint32_t count, uint32_t field_count) noexcept nogil:
+    cdef uint8_t *at = _bytes_of(node) + node.end
+    cdef StreamId last = node.last
+    cdef uint32_t index, _field
+    for index in range(count):
+        at = _write_head(at, ids[index], last, False, True)
+        last = ids[index]
+        for _field in range(field_count):
+            at = item_write(at, value)
+            value += 1
+
+    node.end = <uint32_t> (at - _bytes_of(node))
+    node.last = last
+    node.total += count
+
+
+cdef void stream_shrink(Heap *heap, Stream *s) noexcept nogil:
+    cdef StreamNode *node
+    if s.nodes.count > 0:
+        node = stream_node(s, s.nodes.count - 1)
+        if heap_block_bytes(node, sizeof(StreamNode) + node.end) < heap_block_bytes(node, sizeof(StreamNode) + node.room):
+            _node_resize(heap, s, s.nodes.count - 1, node.end)
 
 
 cdef bint stream_delete(Heap *heap, Stream *s, StreamId id) noexcept nogil:

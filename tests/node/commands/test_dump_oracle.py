@@ -238,3 +238,117 @@ def test_elements_may_come_in_any_order_but_not_twice(
     if kind == 5:
         assert ours.call(b"ZRANGE", b"k", b"0", b"-1") == written.call(b"ZRANGE", b"k", b"0", b"-1")
     assert audit(ours.engine.keyspace) == []
+
+
+def _sealed(body: bytes) -> bytes:
+    return body + slow_crc64(body).to_bytes(8, "little")
+
+
+def _restored_like(written: Ours, payload: bytes, *settings: str) -> Ours:
+    """A node that has restored the payload, and holds just what `written` does."""
+    restored = Ours(*settings)
+    assert restored.call(b"RESTORE", b"k", b"0", payload) == b"+OK\r\n"
+    assert audit(restored.engine.keyspace) == []
+    assert digest(restored.engine.keyspace) == digest(written.engine.keyspace)
+    assert restored.call(b"OBJECT", b"ENCODING", b"k") == written.call(b"OBJECT", b"ENCODING", b"k")
+    return restored
+
+
+def _mixed(count: int) -> list[bytes]:
+    """Texts of many lengths, and integers of each width."""
+    roll = random.Random(count)
+    return [
+        b"x" * roll.choice([0, 5, 63, 64, 200, 9_000] if number % 50 == 0 else [1, 9])
+        if roll.random() < 0.5
+        else b"%d" % (roll.choice([1, -1]) << roll.randrange(63))
+        for number in range(count)
+    ]
+
+
+@pytest.mark.parametrize("count", [1, 63, 64, 65, 3_000])
+def test_a_list_is_restored_as_it_was_written(ours: Ours, theirs: Wire, count: int) -> None:
+    fresh(ours, theirs, 2)
+    ours.pipeline(build("list", _mixed(count)))
+    for payload in (ours.value(b"DUMP", b"k"), dumped(theirs, "list", _mixed(count))):
+        assert isinstance(payload, bytes)
+        restored = _restored_like(ours, payload)
+        assert restored.value(b"RPOP", b"k", b"%d" % count) == _mixed(count)[::-1]
+
+
+@pytest.mark.parametrize("width", [2, 4, 8])
+def test_an_intset_may_be_unordered_but_has_no_number_twice(width: int) -> None:
+    def payload(numbers: list[int]) -> bytes:
+        blob = struct.pack("<II", width, len(numbers))
+        blob += b"".join(number.to_bytes(width, "little", signed=True) for number in numbers)
+        return _sealed(b"\x0b" + (0x4000 | len(blob)).to_bytes(2, "big") + blob + b"\x09\0")
+
+    limit = "set-max-intset-entries=1000"
+    for count in (600, 1_100):
+        numbers = [(number - 500) << (8 * width - 12) for number in range(count)]
+        written = Ours(limit)
+        written.call(b"SADD", b"k", *(b"%d" % number for number in numbers))
+        for order in (numbers, numbers[512:] + numbers[:512]):
+            _restored_like(written, payload(order), limit)
+
+        for place in (1, 511, 512, count):
+            twice = [*numbers[:place], numbers[place - 1], *numbers[place:]]
+            assert written.call(b"RESTORE", b"twice", b"0", payload(twice)) == b"-ERR Bad data format\r\n"
+
+
+@pytest.mark.parametrize("name_bytes", [4, 20, 63])
+def test_a_repeated_member_is_found_under_a_raised_limit(name_bytes: int) -> None:
+    ours = Ours("set-max-listpack-entries=5000")
+    elements = [bytes([name_bytes]) + (b"m%x" % number).ljust(name_bytes, b".") for number in range(2_500)]
+    for repeated in (0, 100, 511, 513, 2_499):
+        payload = _plain_payload(2, [*elements, elements[repeated]])
+        assert ours.call(b"RESTORE", b"k", b"0", payload) == b"-ERR Bad data format\r\n"
+    assert ours.call(b"RESTORE", b"k", b"0", _plain_payload(2, elements)) == b"+OK\r\n"
+    assert ours.value(b"OBJECT", b"ENCODING", b"k") == b"listpack"
+
+
+@pytest.mark.parametrize(
+    "limits",
+    [(), ("stream-node-max-entries=7",), ("stream-node-max-entries=0", "stream-node-max-bytes=30000")],
+    ids=["usual", "few", "large"],
+)
+def test_a_restored_stream_ends_its_nodes_where_a_written_one_does(limits: tuple[str, ...]) -> None:
+    def entry(number: int, value: bytes) -> list[bytes]:
+        more = [b"other", b"1"] if number % 333 == 332 else []
+        return [b"XADD", b"k", b"%d-%d" % (1 + number // 5, number % 5 * 70), b"f", value, b"7", b"7", *more]
+
+    entries = [entry(number, value) for number, value in enumerate(_mixed(1_500))]
+    whole = Ours("stream-node-max-entries=0", "stream-node-max-bytes=0")
+    written = Ours(*limits)
+    for each in (whole, written):
+        each.pipeline(entries[:1_000])
+
+    # One payload has the nodes of these limits, and the other a single node that must be divided.
+    payloads = [each.value(b"DUMP", b"k") for each in (written, whole)]
+    restored = [_restored_like(written, bytes(payload), *limits) for payload in payloads]
+    for each in (written, *restored):
+        each.pipeline(entries[1_000:])
+        assert each.call(b"DUMP", b"k") == written.call(b"DUMP", b"k")
+
+
+@pytest.mark.parametrize(
+    "damaged", [b"\x02\x01\x00\x01\x08\x01\x81v\x02\x04", b"\x02\x01\x00\x01\x09\x01\x81v\x02\x05"]
+)
+def test_a_damaged_entry_among_like_ones_is_refused(damaged: bytes) -> None:
+    ours = Ours()
+    ours.pipeline([[b"XADD", b"k", b"1-%d" % number, b"f", b"v"] for number in range(20)])
+    body = bytes(ours.value(b"DUMP", b"k"))[:-8]
+    tenth = b"\x02\x01\x00\x01\x09\x01\x81v\x02\x04"  # flags, id, value and the number of elements
+    assert body.count(tenth) == 1
+    payload = _sealed(body.replace(tenth, damaged))
+    assert ours.call(b"RESTORE", b"other", b"0", payload) == b"-ERR Bad data format\r\n"
+
+
+def test_replicas_get_a_payload_that_is_no_newer_than_ours(ours: Ours) -> None:
+    ours.call(b"XADD", b"k", b"1-1", b"f", b"v")
+    own = bytes(ours.value(b"DUMP", b"k"))
+    effects = ours.engine.effects
+    effects.activate()
+    for payload in (own, _sealed(own[:-10] + b"\x0c\0")):
+        before = effects.offset
+        assert ours.call(b"RESTORE", b"k", b"0", payload, b"REPLACE") == b"+OK\r\n"
+        assert own in (effects.read(before, 1 << 20) or b"")
