@@ -36,6 +36,7 @@ import hashlib
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from gossip.errors import PeerError
@@ -61,7 +62,7 @@ class KeyringError(ValueError):
     """The keys cannot be used. The text gives the place and the reason, but never a key."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Keyring:
     """The keys of one member.
 
@@ -110,7 +111,7 @@ class Keyring:
         """The inverse of `parse`."""
         return "".join("none\n" if key is None else f"{key.hex()}\n" for key in self.keys)
 
-    @property
+    @cached_property  # each INFO shows them
     def ids(self) -> tuple[str, ...]:
         """The keys' public ids, the sealing one first."""
         return tuple("none" if key is None else key_id(key).hex() for key in self.keys)

@@ -18,7 +18,7 @@ import secrets
 import socket
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from importlib import import_module
@@ -146,6 +146,30 @@ above router/. It gets the router's addresses, its host names, whether a local b
 login, the router's own login, `Users.has_password`, and the router's audit log."""
 
 
+# Clients get the role of their port (replica_role.py).
+_REPLICATION_FIELDS: Final = (("role", "master"), ("connected_slaves", 0), ("master_repl_offset", 0))
+
+
+def _sibling_fields(siblings: SiblingLinks, config: Config) -> list[tuple[str, object]]:
+    # A tool goes on to that port in the way in which it has reached the own one.
+    tls_port = config.integer("tls-port") if is_own_port_secure(config) else 0
+    return [
+        ("grapevine_shared_port", tls_port or siblings.shared_port),
+        ("grapevine_own_port", siblings.own_port),
+        ("grapevine_router_votes", config.flag("router-votes")),
+        ("grapevine_sibling_ports", ",".join(map(str, siblings.ports))),
+    ]
+
+
+def _option_fields(config: Config) -> list[tuple[str, object]]:
+    fields: list[tuple[str, object]] = []
+    if config.flag("router-hide-cluster"):
+        fields.append(("grapevine_router_hides_cluster", 1))
+    if config.text("member-bind"):
+        fields.append(("grapevine_member_bind", member_bind(config)))
+    return fields
+
+
 class Router:
     """One router process. Implements node.context.ProcessContext."""
 
@@ -207,7 +231,7 @@ class Router:
         self.info_sections: dict[str, InfoSection] = {
             "memory": self.memory.info_fields,
             "server": lambda: (*self._certificates.info_fields(), *crash_fields()),
-            "replication": self._info_replication,
+            "replication": lambda: _REPLICATION_FIELDS,
             "cluster": self._info_cluster,
         }
         self.member_tls = MemberTls(config)
@@ -317,41 +341,29 @@ class Router:
         ):
             raise ValueError(text)
 
-    def _info_replication(self) -> Iterable[tuple[str, object]]:
-        yield "role", "master"  # clients get the role of their port (replica_role.py)
-        yield "connected_slaves", 0
-        yield "master_repl_offset", 0
-
-    def _info_cluster(self) -> Iterable[tuple[str, object]]:
-        topology = self.service.topology
-        yield "grapevine_kind", "router"
-        yield "cluster_shards", len(topology.shards)
-        yield "cluster_slots_assigned", topology.slots_assigned()
-        yield "cluster_slots_unassigned", SLOT_COUNT - topology.slots_assigned()
-        yield "cluster_topology_version", topology.version
-        yield "grapevine_console_port", self.config.integer("http-port")
-        yield from self.cluster.gossip_fields()
-        yield from self.settings.info_fields()
-        if self.users.cluster is not None:
-            yield from self.users.cluster.info_fields()
-        yield from self.endpoints.info_fields()
-        yield from self._sentinel_peers.own_offer.info_fields()
-        yield "grapevine_proxy_port", self.config.integer(PROXY_PORT)
-        yield from self._local_port.info_fields()
-        if self._siblings is not None:
-            # A tool goes on to that port in the way in which it has reached the own one.
-            tls_port = self.config.integer("tls-port") if is_own_port_secure(self.config) else 0
-            yield "grapevine_shared_port", tls_port or self._siblings.shared_port
-            yield "grapevine_own_port", self._siblings.own_port
-            yield "grapevine_router_votes", self.config.flag("router-votes")
-            yield "grapevine_sibling_ports", ",".join(map(str, self._siblings.ports))
-        if self.config.flag("router-hide-cluster"):
-            yield "grapevine_router_hides_cluster", 1
-        if self.config.text("member-bind"):
-            yield "grapevine_member_bind", member_bind(self.config)
-        yield from self.proxy.info_fields()
-        yield from self.proxy.states.refusals.info_fields()
-        yield from self._redirected.info_fields(self.pump.sessions.values())
+    def _info_cluster(self) -> list[tuple[str, object]]:
+        topology, config = self.service.topology, self.config
+        assigned_count = topology.slots_assigned()
+        return [
+            ("grapevine_kind", "router"),
+            ("cluster_shards", len(topology.shards)),
+            ("cluster_slots_assigned", assigned_count),
+            ("cluster_slots_unassigned", SLOT_COUNT - assigned_count),
+            ("cluster_topology_version", topology.version),
+            ("grapevine_console_port", config.integer("http-port")),
+            *self.cluster.gossip_fields(),
+            *self.settings.info_fields(),
+            *(() if self.users.cluster is None else self.users.cluster.info_fields()),
+            *self.endpoints.info_fields(),
+            *self._sentinel_peers.own_offer.info_fields(),
+            ("grapevine_proxy_port", config.integer(PROXY_PORT)),
+            *self._local_port.info_fields(),
+            *(() if self._siblings is None else _sibling_fields(self._siblings, config)),
+            *config.rendered(_option_fields),
+            *self.proxy.info_fields(),
+            *self.proxy.states.refusals.info_fields(),
+            *self._redirected.info_fields(self.pump.sessions.values()),
+        ]
 
     # ---------------------------------------------------------------------------------------- running
 

@@ -48,7 +48,15 @@ class ClusterHealth:
     @property
     def reaches_majority(self) -> bool:
         """Whether this member is in recent contact with a majority of the voters."""
-        silence_ms = self.service.now_ms() - self.service.majority_heard_ms()
+        return self._is_recent(self.service.majority_heard_ms())
+
+    @property
+    def has_noted_majority(self) -> bool:
+        """Whether the last noted contact already proves `reaches_majority`, which would visit each voter."""
+        return self._is_recent(self.service.core.detector.majority_ms)
+
+    def _is_recent(self, contact_ms: int) -> bool:
+        silence_ms = self.service.now_ms() - contact_ms
         return silence_ms <= MAJORITY_LEASES * self.service.config.lease_ms and not self.topology.replaced
 
     @property

@@ -121,7 +121,8 @@ class ClusterMember:
         if wish is not None and wish.spare and wish.asked is None:
             fields.append(("grapevine_leaving", ",".join(wish.spare)))
 
-        fields.append(("grapevine_reaches_majority", int(self.health.reaches_majority)))
+        reaches_majority = self.health.has_noted_majority or self.health.reaches_majority
+        fields.append(("grapevine_reaches_majority", int(reaches_majority)))
         fields += self._about_nodes
         dropped = [f"{reason}={count}" for reason, count in sorted(statistics.dropped.items())]
         fields.append(("grapevine_gossip_dropped", ",".join(dropped)))

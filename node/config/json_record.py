@@ -17,7 +17,7 @@ _PIECE_BYTES: Final = 16_384
 
 
 def read_small_file(path: Path | str) -> bytes:
-    """`Path.read_bytes` at a third of its cost, for the files that each INFO reads. Raises OSError."""
+    """`Path.read_bytes` at a third of its cost, for the files that each CONFIG GET reads. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         pieces = []

@@ -16,7 +16,7 @@ All of it lives on node connections that the client does not see, and one rule h
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -561,16 +561,18 @@ class ClientStates:
             imports=identity.imports,
         )
 
-    def figures(self) -> Iterator[tuple[str, int]]:
+    def figures(self) -> list[tuple[str, int]]:
         """The fields of INFO that count this router's clients and what they remember."""
-        yield "connected_clients", self._pump.client_count
-        yield from self.held_keys.figures()
-        yield "tracking_clients", self._tracking_count
-        yield "pubsub_clients", len(self._subscribers)
-        for name, kind in zip(
-            ("pubsub_channels", "pubsub_patterns", "pubsubshard_channels"), KINDS, strict=True
-        ):
-            yield name, self._engine.observer.pubsub.name_count(kind)
+        channel_count, pattern_count, shard_count = map(self._engine.observer.pubsub.name_count, KINDS)
+        return [
+            ("connected_clients", self._pump.client_count),
+            *self.held_keys.figures(),
+            ("tracking_clients", self._tracking_count),
+            ("pubsub_clients", len(self._subscribers)),
+            ("pubsub_channels", channel_count),
+            ("pubsub_patterns", pattern_count),
+            ("pubsubshard_channels", shard_count),
+        ]
 
 
 def _describe(pool: Pool, identity: Identity) -> None:

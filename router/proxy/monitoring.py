@@ -40,7 +40,7 @@ from router.proxy.node_connections import (
 )
 from router.proxy.request import Request, run_here
 from router.proxy.retries import Broken, Retries, gather
-from router.proxy.server_config import followed_conf
+from router.proxy.server_config import followed_conf_path
 from router.proxy.slot_map import show_members_to
 from router.proxy.slot_owners import SlotOwners
 from router.proxy.user_figures import ClusterUserFigures
@@ -208,9 +208,9 @@ class Monitoring:
 
         # A drop-in shows the file of the one server that it stands for.
         has_server = "server" in sections and (is_local or not question.is_redirected)
-        if has_server and (conf := followed_conf(self._router.config)):
+        if has_server and (path := followed_conf_path(self._router.config)):
             name = "config_file" if question.hides_cluster else "grapevine_redis_conf"
-            sections["server"] = with_values(sections["server"], {name: conf.path})
+            sections["server"] = with_values(sections["server"], {name: path})
 
         if not is_local:
             yield from self._join_sections(sections, question)
@@ -222,11 +222,8 @@ class Monitoring:
         return format_sections(sections)
 
     def _join_sections(self, sections: info.SectionTexts, question: _Question) -> Steps[None]:
-        own = (
-            {name: sections[name] for name in sections.keys() & OWN_SECTIONS}
-            if question.is_redirected
-            else {}
-        )
+        kept = sections.keys() & OWN_SECTIONS if question.is_redirected else ()
+        own = {name: sections[name] for name in kept}
         if self._siblings is not None:
             self._siblings.add_to(sections)
 

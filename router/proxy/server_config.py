@@ -16,7 +16,7 @@ from node.engine.proxy.reply_values import with_values
 from node.engine.requests.reply import CommandError
 from node.lifecycle.launcher_link import LauncherLink
 from node.network.member_requests import member_login
-from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_drop_in_record
+from router.conf_record import OF_THE_LAUNCHER, ConfRecord, drop_in_conf_path, read_drop_in_record
 from router.proxy.hidden_cluster import hides_cluster
 
 if TYPE_CHECKING:
@@ -37,6 +37,15 @@ def followed_conf(config: Config) -> ConfRecord | None:
     with suppress(Failed):  # monitoring must go on; the next start reports a damaged record
         return None if siblings is None else read_drop_in_record(siblings.directory)
     return None
+
+
+def followed_conf_path(config: Config) -> str | None:
+    """The path of the `followed_conf`."""
+    siblings = Siblings.of(config)
+    try:
+        return None if siblings is None else drop_in_conf_path(siblings.directory)
+    except Failed, OSError:  # as there
+        return None
 
 
 def stand_alone_config(reply: bytes, config: Config) -> bytes:
