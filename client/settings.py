@@ -40,9 +40,11 @@ async def reload_at(address: Address, names: Collection[str]) -> None:
 
 
 async def changed_at(address: Address, names: Collection[str]) -> list[str]:
-    """Those of these parameters that differ from a member's file; none before 0.14. Raises Refused."""
+    """Those of these parameters that differ from the file of a member of 0.14 or later. Raises Refused."""
     reply = await _ask(address, "GRAPEVINE", "CONFIG", "CHANGED", *names)
-    return [each.decode() for each in reply if isinstance(each, bytes)] if isinstance(reply, list) else []
+    if isinstance(reply, list):
+        return [each.decode() for each in reply if isinstance(each, bytes)]
+    raise Refused(f"{address}: {_why(reply)}")
 
 
 def has_settings(view: NodeView | str) -> bool:
@@ -72,8 +74,7 @@ async def settings_at(address: Address) -> dict[str, str]:
     info = await _ask(address, "INFO", "cluster")  # BUSY or NOPERM does not say whether there are any
     if isinstance(info, bytes) and parse_fields(info).get("grapevine_settings_count", "0") == "0":
         return {}
-    why = reply.text if isinstance(reply, ErrorReply) else f"{reply!r:.80}"
-    raise Refused(f"{address}: cannot read the cluster's settings with GRAPEVINE CONFIG GET: {why}")
+    raise Refused(f"{address}: cannot read the cluster's settings with GRAPEVINE CONFIG GET: {_why(reply)}")
 
 
 async def values_at(view: NodeView, *patterns: str) -> dict[str, str]:
@@ -83,8 +84,7 @@ async def values_at(view: NodeView, *patterns: str) -> dict[str, str]:
     reply = await _ask(view.address, *words, *(patterns or ["*"]))
     if isinstance(reply, list):
         return as_dict(reply)
-    why = reply.text if isinstance(reply, ErrorReply) else f"{reply!r:.80}"
-    raise Refused(f"{view.address}: {why}")
+    raise Refused(f"{view.address}: {_why(reply)}")
 
 
 async def configured_at(address: Address, names: Sequence[str]) -> dict[str, str]:
@@ -172,6 +172,10 @@ async def _config_at(address: Address, *words: str) -> dict[str, str]:
     if not isinstance(reply, list):
         raise Refused(reply.text.removeprefix("ERR ") if isinstance(reply, ErrorReply) else f"{reply!r:.80}")
     return as_dict(reply)
+
+
+def _why(unexpected: Reply) -> str:
+    return unexpected.text if isinstance(unexpected, ErrorReply) else f"{unexpected!r:.80}"
 
 
 def as_dict(reply: Sequence[Reply]) -> dict[str, str]:

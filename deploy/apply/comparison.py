@@ -26,6 +26,7 @@ from node.config.cluster_parameters import why_not_shared
 from node.config.config import Config, ConfigError
 from node.config.config_file import ConfigFile
 from node.config.redis_conf import BY_ANY_NAME
+from node.version import is_at_least
 
 
 @dataclass(slots=True)
@@ -110,6 +111,7 @@ class Comparison:
         ]
         if not unit.is_stale:
             await self._check(view.address, changes)
+        if not unit.is_stale and is_at_least(view.version, (0, 14)):
             changes += map(Change, await changed_at(view.address, TAKEN_BACK))
 
         keys = keys_of(view)
