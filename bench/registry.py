@@ -122,6 +122,7 @@ BENCHMARKS: Final = {
     "short_connections": Benchmark("CPU time to connect, ask once and close", "bench.short_connections"),
     "kind-pause": Benchmark("the pause while a database becomes sharded or unsharded", "bench.kind_pause"),
     "sweep": Benchmark("CPU time of every command at each interface, beside the better peer", "bench.sweep"),
+    "tails": Benchmark("the time without a poll, and the p99 of GET beside routine work", "bench.tails"),
     "text": Benchmark("ranked text search beside tantivy and RediSearch", "bench.text_search"),
     "tiering": Benchmark("values on disk beside memcached's extstore and fio", "bench.tiering"),
     "vectors": Benchmark("vector search beside Redis 8, hnswlib and usearch", "bench.vectors"),
