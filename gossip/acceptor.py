@@ -14,8 +14,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from operator import attrgetter, ne
 from typing import Final
 
+from gossip.derived import Derived
 from gossip.topology import USER_PREFIX
 from gossip.votes import (
     NAMES_MAX,
@@ -64,6 +66,13 @@ class Ledger:
     promised_ms: int = 0
 
 
+_DURABLE_FIELDS: Final = attrgetter("promised", "accepted_ballot", "accepted")
+
+
+def _plain_ledger(_register: str, fields: tuple[Ballot, Ballot | None, Value | None]) -> Plain:
+    return tuple(None if each is None else each.to_wire() for each in fields)
+
+
 def always(_register: str, _new: Plain) -> bool | str:
     """The rule of a voter that has no leases to honour."""
     return True
@@ -90,6 +99,7 @@ class Acceptor:
         self.may_change = may_change
         self._busy_timeout_ms = busy_timeout_ms
         self.ledgers: dict[str, Ledger] = {}
+        self._plain_ledgers = Derived(_plain_ledger, ne)
 
     def learn_voter_set(self, voter_set: VoterSet) -> bool:
         """Adopts a decided voter set if it is newer, and returns whether it was. Older sets are refused."""
@@ -179,17 +189,8 @@ class Acceptor:
             ledger.busy_until_ms = 0
 
     def durable_state(self) -> dict[str, Plain]:
-        return {
-            "voter_set": self.voter_set.to_wire(),
-            "ledgers": {
-                name: (
-                    ledger.promised.to_wire(),
-                    None if ledger.accepted_ballot is None else ledger.accepted_ballot.to_wire(),
-                    None if ledger.accepted is None else ledger.accepted.to_wire(),
-                )
-                for name, ledger in self.ledgers.items()
-            },
-        }
+        votes = dict(zip(self.ledgers, map(_DURABLE_FIELDS, self.ledgers.values()), strict=True))
+        return {"voter_set": self.voter_set.to_wire(), "ledgers": dict(self._plain_ledgers.of(votes))}
 
     def restore(self, state: Mapping[str, Plain]) -> None:
         """Restores the result of `durable_state`.

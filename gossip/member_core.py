@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from operator import attrgetter
 from random import Random
 from typing import Final
 
@@ -250,6 +251,13 @@ class MemberCore:
         if voting.held.shard_id and lease_ends_soon:
             return False
         return self.detector.quiet and voting.registers.proposal_count == 0
+
+    def settled_version(self, register: str) -> int | None:
+        """See Registers. Also None while `topology` may lag behind the registers, or we may not vote."""
+        is_behind = self._after_disk is not None or self._registers_moved or self._stale
+        if is_behind or self.rolled_back or self.topology.replaced:
+            return None
+        return self.voting.registers.settled_version(register)
 
     def majority_heard_ms(self, now_ms: int) -> int:
         """When a majority of the voters was last known to be reachable; 0 if never."""
@@ -852,7 +860,7 @@ class MemberCore:
         self.detector.has_slot_map = SLOTS_REGISTER in decided
         self.detector.set_decided(
             self.voting.voter_set.everyone(),
-            min(INTEGER_MAX, sum([value.version for value in decided.values()])),
+            min(INTEGER_MAX, sum(map(attrgetter("version"), decided.values()))),
             max([shard.epoch for shard in self._views.shards(decided).values()], default=0),
             self._is_named,
         )

@@ -56,6 +56,7 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 
 from gossip.acceptor import Acceptor, MayChange, always
+from gossip.derived import Derived
 from gossip.messages import RegisterNews, encode_news
 from gossip.proposal import (
     BALLOTS_RESERVED,
@@ -183,6 +184,7 @@ class Registers:
         self._voter_change: VoterChange | None = None
         self._actions: list[Action] = []
         self._to_self: deque[Message] = deque()
+        self._plain_values: Derived[Value, Plain] = Derived(lambda _register, value: value.to_wire())
 
     # -- the public interface
 
@@ -205,6 +207,16 @@ class Registers:
             for name, ledger in self.acceptor.ledgers.items()
             if ledger.accepted is not None and self._is_news(name, ledger.accepted)
         }
+
+    def settled_version(self, register: str) -> int | None:
+        """The version of the decided value that we know, or 0. None if our voter has accepted a newer one."""
+        decided = self.decided.get(register)
+        version = 0 if decided is None else decided.version
+        ledger = self.acceptor.ledgers.get(register)
+        is_overtaken = (
+            ledger is not None and ledger.accepted is not None and ledger.accepted.version > version
+        )
+        return None if is_overtaken else version
 
     def wake_ms(self) -> int | None:
         """When to call `tick` next; None if no proposal is running."""
@@ -358,7 +370,7 @@ class Registers:
             "acceptor": self.acceptor.durable_state(),
             "counter_reserved": self._counter_reserved,
             "serial": self.serial,
-            "decided": {register: value.to_wire() for register, value in self.decided.items()},
+            "decided": dict(self._plain_values.of(self.decided)),
         }
 
     def restore(self, state: Mapping[str, Plain]) -> None:

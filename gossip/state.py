@@ -29,7 +29,7 @@ import errno
 import fcntl
 import os
 import struct
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Protocol
@@ -38,6 +38,7 @@ import msgpack  # type: ignore[import-untyped]
 import xxhash
 
 from foundation.durable_files import replace_file
+from gossip.derived import Derived
 from gossip.votes import Plain
 
 STATE_FILE: Final = "grapevine-state.msgpack"
@@ -46,6 +47,11 @@ MAGIC: Final = b"GRAPEVIN"
 FORMAT_VERSION: Final = 1
 BODY_BYTES_MAX: Final = 64 * 1024 * 1024  # 1,000 members and 500 shards need about one hundredth
 
+_TABLES: Final = (
+    ("registers", "decided"),
+    ("registers", "acceptor", "ledgers"),
+)  # an entry for each register
+_PACKER_BYTES: Final = 1024  # a buffer grows as needed, and msgpack's default is large
 _HEADER: Final = struct.Struct("<8sII")
 _CHECKSUM: Final = struct.Struct("<Q")
 
@@ -87,6 +93,7 @@ class StateDirectory:
         self.directory = directory
         self.path = directory / STATE_FILE
         self._encryption = encryption
+        self._packer = StatePacker()
 
         try:
             directory.mkdir(parents=True, exist_ok=True)
@@ -145,7 +152,7 @@ class StateDirectory:
                 save succeeds.
         """
         try:
-            content = encode_state(state)
+            content = encode_state(state, self._packer)
             replace_file(self.path, content if self._encryption is None else self._encryption.seal(content))
         except OSError as error:
             raise StateError(f"cannot write the state file {self.path}: {error.strerror}") from error
@@ -165,9 +172,37 @@ class StateDirectory:
         self.close()
 
 
-def encode_state(state: Mapping[str, Plain]) -> bytes:
+class StatePacker:
+    """Packs one member's states as msgpack does, and keeps the bytes of each register until it changes."""
+
+    def __init__(self) -> None:
+        self._tables = {path: Derived(_packed_entry) for path in _TABLES}
+
+    def pack(self, item: Plain, path: tuple[str, ...] = ()) -> bytes:
+        if not isinstance(item, dict) or not any(table[: len(path)] == path for table in _TABLES):
+            return _packed(item)
+
+        entries: Iterable[bytes]
+        if path in self._tables:
+            entries = self._tables[path].of(item).values()
+        else:
+            entries = (_packed(name) + self.pack(each, (*path, name)) for name, each in item.items())
+        head: bytes = msgpack.Packer(buf_size=_PACKER_BYTES).pack_map_header(len(item))
+        return head + b"".join(entries)
+
+
+def _packed(item: Plain) -> bytes:
+    packed: bytes = msgpack.packb(item, use_bin_type=True, buf_size=_PACKER_BYTES)
+    return packed
+
+
+def _packed_entry(name: str, item: Plain) -> bytes:
+    return _packed(name) + _packed(item)
+
+
+def encode_state(state: Mapping[str, Plain], packer: StatePacker | None = None) -> bytes:
     """The file's content for this state."""
-    body: bytes = msgpack.packb(state, use_bin_type=True)
+    body = _packed(state) if packer is None else packer.pack(state)
     if len(body) > BODY_BYTES_MAX:
         raise StateError(f"the state to keep has {len(body)} bytes, at most {BODY_BYTES_MAX} are allowed")
     header = _HEADER.pack(MAGIC, FORMAT_VERSION, len(body))

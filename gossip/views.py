@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import cast
 
+from gossip.derived import changed_names
 from gossip.detector import Detector
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.members import Member, MemberStatus
@@ -36,9 +37,9 @@ class Views:
     def __init__(self) -> None:
         # By member: the metadata and status that its view was built from, and that view.
         self._members: dict[str, tuple[Meta, MemberStatus, MemberView]] = {}
-        self._decided: dict[str, Value] = {}  # the registers that `_shards` reflects
+        self._decided: dict[str, Value] = {}  # the registers that `_shards` and `_users` reflect
         self._shards: dict[str, ShardView] = {}
-        self._users: tuple[Mapping[str, Value], Mapping[str, str]] = ({}, {})
+        self._users: Mapping[str, str] = {}
         self._contents: dict[str, tuple[Value | None, object]] = {}
 
     def build(
@@ -116,31 +117,37 @@ class Views:
 
     def _rules(self, decided: Mapping[str, Value]) -> Mapping[str, str]:
         """The ACL rules of every user that was ever set. Returns the same object while none changes."""
-        values = {name: value for name, value in decided.items() if name.startswith(USER_PREFIX)}
-        if values != self._users[0]:
-            rules = {
-                name.removeprefix(USER_PREFIX): rules_from_data(values[name].data) for name in sorted(values)
-            }
-            self._users = values, rules
-        return self._users[1]
+        self._follow(decided)
+        return self._users
 
     def shards(self, decided: Mapping[str, Value]) -> Mapping[str, ShardView]:
         """Every shard that has a register, by id, sorted. The next call may change the result."""
-        if not self._decided.keys() <= decided.keys():  # we have moved to another cluster
-            self._decided, self._shards = {}, {}
+        self._follow(decided)
+        return self._shards
 
-        last = self._decided
-        changed = [name for name, value in decided.items() if last.get(name) is not value]
+    def _follow(self, decided: Mapping[str, Value]) -> None:
+        """Brings the shards and the users up to date."""
+        changed = changed_names(self._decided, decided)
+        if len(self._decided) + sum(name not in self._decided for name in changed) > len(decided):
+            # Registers have gone, so we have moved to another cluster.
+            self._decided, self._shards, self._users = {}, {}, {}
+            changed = list(decided)
+
         count_before = len(self._shards)
+        rules = {}
         for name in changed:
-            last[name] = decided[name]
+            value = self._decided[name] = decided[name]
             if is_shard_register(name):
                 shard_id = name.removeprefix(SHARD_PREFIX)
-                self._shards[shard_id] = ShardView.from_data(shard_id, decided[name].data)
+                self._shards[shard_id] = ShardView.from_data(shard_id, value.data)
+            elif name.startswith(USER_PREFIX):
+                rules[name.removeprefix(USER_PREFIX)] = rules_from_data(value.data)
 
+        if not rules.items() <= self._users.items():  # a topology keeps its mapping, so this is a new one
+            users = {**self._users, **rules}
+            self._users = users if len(users) == len(self._users) else dict(sorted(users.items()))
         if len(self._shards) != count_before:
             self._shards = {shard_id: self._shards[shard_id] for shard_id in sorted(self._shards)}
-        return self._shards
 
 
 def check_content(name: str, value: Value) -> None:

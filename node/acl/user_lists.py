@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Container, Mapping
+from functools import lru_cache
 from typing import Final
 from urllib.parse import quote, unquote
 
 OWN_REGISTERS_MAX: Final = 3_072  # leaves the voters room for the lists and 500 shards
 LIST_COUNT: Final = 256
 DELETED_MAX: Final = 16  # per list. A recorded deletion overrides the user in any member's own configuration.
+_LISTS: Final = frozenset(f" {number}" for number in range(LIST_COUNT))
 _MARK: Final = "off users:"
 
 
@@ -41,14 +43,14 @@ def register_of(name: str, registers: Mapping[str, str]) -> str:
 
 def all_users(registers: Mapping[str, str]) -> dict[str, str]:
     """The rules of every decided user; '' for a deleted one. A list overrides a user's own register."""
-    found = {name: rules for name, rules in registers.items() if not name.startswith(" ")}
-    for name, value in registers.items():
-        if name.startswith(" "):
-            found |= read_list(value)
+    found = dict(registers)
+    for name in sorted(_LISTS.intersection(registers)):
+        found |= read_list(found.pop(name))
     return found
 
 
-def read_list(value: str) -> dict[str, str]:
+@lru_cache(2 * LIST_COUNT)  # a decision changes one list
+def read_list(value: str) -> Mapping[str, str]:
     """The rules by name, the latest change last."""
     entries = (each.partition("=") for each in value.removeprefix(_MARK).split(";") if each)
     return {_unquote(name): _unquote(rules) for name, _, rules in entries}
