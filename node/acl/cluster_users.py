@@ -22,12 +22,14 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from operator import ne
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
 
 import trio
 
 from client.login import MEMBER_USER, WAY_BACK_PREFIX, acting_as
+from gossip.derived import changed_names
 from gossip.proposal import VALUE_BYTES_MAX
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX
@@ -36,13 +38,13 @@ from node.acl.recent_changes import RecentChanges
 from node.acl.rules import Account, CommandCatalogue, RuleError, as_selector, has_blanks, joined_selectors
 from node.acl.user_batch import WAITING, UserBatch
 from node.acl.user_lines import RULE_FOR_ABSENT, lines_by_name
-from node.acl.user_lists import all_users, read_list, register_of, with_user
+from node.acl.user_lists import all_users, list_of, read_list, register_of, with_user
 from node.acl.users import DEFAULT, NO_DEFAULT, NO_SPACES, requirepass_rules
 from node.config.config_file import split_rules
 from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
-from node.network.inquiry import SILENT, ask_members
+from node.network.inquiry import SILENT, KeptConnections, ask_members, is_unchanged
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -83,6 +85,7 @@ class ClusterUsers:
         self._loading = trio.Lock()
         self._batches: set[UserBatch] = set()
         self._recent = RecentChanges()
+        self._connections = KeptConnections()
         users.cluster = self
         users.set_unconfirmed(True)
         service.on_exchange = lambda: when_open(self._on_exchange)
@@ -140,21 +143,27 @@ class ClusterUsers:
         registers = self._service.topology.users
         if registers is self._registers:
             return
-        listed = self._known.keys() - self._registers.keys()
-        self._registers, decided = registers, all_users(registers)
-        if not moved:  # a list may have forgotten a deletion that this member has missed
-            self._users.remove(name for name in listed - decided.keys() if self._known[name])
-        for name, rules in decided.items():
-            if self._known.get(name) != rules:
-                self._note_change(name, is_deleted=not rules)
-                if rules:
-                    put(self._account(name, rules))
-                else:
-                    self._users.remove([name])
-        if decided != self._known:
+
+        decided = all_users(registers)
+        changed = changed_names(self._known, decided, ne)
+        has_lost = len(self._known) + sum(name not in self._known for name in changed) > len(decided)
+        if has_lost and not moved:  # a list may have forgotten a deletion that this member has missed
+            lost = self._known.keys() - decided.keys() - self._registers.keys()
+            self._users.remove(name for name in lost if self._known[name])
+        self._registers = registers
+
+        for name in changed:
+            self._note_change(name, is_deleted=not decided[name])
+            if decided[name]:
+                put(self._account(name, decided[name]))
+            else:
+                self._users.remove([name])
+
+        if changed or has_lost:
             self._service.save_soon()  # a start after a kill must not admit by the older rules
+        if has_lost or len(decided) != len(self._known):
+            self._users.decided = frozenset(decided)
         self._known = decided
-        self._users.decided = frozenset(decided)
         self._users.return_to_member_user()
 
     def _note_change(self, name: str, *, is_deleted: bool) -> None:
@@ -167,6 +176,7 @@ class ClusterUsers:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._retry_exchange)
             nursery.start_soon(self._share_member_user)
+            nursery.start_soon(self._connections.run)
             while True:
                 version = self._service.topology.version
                 self.apply_register()
@@ -230,8 +240,8 @@ class ClusterUsers:
             if others := [each.id for each in members if each.usable and each.id != service.id]:
                 service.exchange_soon(random.choice(others))
 
-    async def set_user(self, name: str, rules: Sequence[str]) -> Reply:
-        """ACL SETUSER for all members.
+    async def set_user(self, name: str, rules: Sequence[str]) -> bool:
+        """ACL SETUSER for all members. Returns False if it has needed no vote, as all have that user already.
 
         Raises:
             ChangeRefused: the rules are invalid.
@@ -256,10 +266,26 @@ class ClusterUsers:
                 return present  # a second run would repeat a selector, or miss the password to remove
             return self._changed(name, rules, present)
 
-        await self._decide(name, change)
+        needs_vote = not await self._changes_nothing(name, change)
+        if needs_vote:
+            await self._decide(name, change)
         if self._leads_to(self._former(name), rules, self._known.get(name, "")):
             self._recent.forget(name)
-        return OK
+        return needs_vote
+
+    async def _changes_nothing(self, name: str, change: Callable[[str | None], str]) -> bool:
+        """Whether `change` leaves the user as it is, and every member confirms that we have the newest."""
+        self.apply_register()
+        present = self._known.get(name)
+        try:
+            if not present or change(present) != present:
+                return False
+        except ChangeRefused:  # the vote may find a newer user, which it fits
+            return False
+
+        registers = [USER_PREFIX + name, USER_PREFIX + list_of(name)]  # the list overrides the other
+        with acting_as(self._users.member_login):
+            return await is_unchanged(self._service, registers, (), self._connections)
 
     def _former(self, name: str) -> Account | None:
         """See recent_changes.py. A router stands for the cluster, so its clients ask no other member."""

@@ -56,6 +56,13 @@ class AppliedSettings:
         """Whether the cluster has ever set or reset this parameter."""
         return name in self.decided.by_name
 
+    def is_in_force(self, name: str) -> bool:
+        """Whether we have applied the last decision on this parameter, and no CONFIG SET has replaced it."""
+        setting = self.decided.by_name.get(name)
+        if setting is None or self._applied.get(name) != setting:
+            return False
+        return self._config.held(name).source == ("file" if setting.value is None else "cluster")
+
     def check(self, values: Mapping[str, str | None]) -> None:
         """Raises SetError if this member would refuse these settings. None stands for a reset."""
         for name in values:

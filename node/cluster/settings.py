@@ -11,7 +11,7 @@ change may be the remedy for that.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -37,7 +37,7 @@ from node.config.cluster_parameters import compared_values, shared_parameter, sh
 from node.config.config import SetError
 from node.databases import SETTING, MemberDatabases, layout_of
 from node.kinds.change import KindChange, Step, change_in
-from node.network.inquiry import POLL_S, Answer, KeptConnections, ask_members
+from node.network.inquiry import POLL_S, Answer, KeptConnections, ask_members, is_unchanged
 
 if TYPE_CHECKING:
     from client.login import Login
@@ -236,7 +236,31 @@ class ClusterSettings:
                 raise SetError(SETTING, "set it with a command of its own")
             return await self._change_databases(values[SETTING])
 
+        if checked is None and await self.has_already(pairs):
+            return Outcome()
         return await self._ask_and_change(lambda present: shared_values(pairs, present.values()), checked)
+
+    async def has_already(self, pairs: Sequence[tuple[str, str]]) -> bool:
+        """Whether `set` would change nothing, neither the cluster's settings nor a value at any member.
+
+        Raises:
+            SetError: see `shared_values`.
+        """
+        return await self._has_already(shared_values(pairs, self.applied.decided.values()))
+
+    async def _has_already(self, values: Mapping[str, str | None]) -> bool:
+        rows = self.applied.decided.by_name
+        is_same = all(name in rows and rows[name].value == value for name, value in values.items())
+        if not (is_same and self.are_in_force(values)):
+            return False
+
+        with acting_as(self._login()):
+            return await is_unchanged(self._service, [SETTINGS_REGISTER], list(values), self._connections)
+
+    def are_in_force(self, names: Iterable[str]) -> bool:
+        """Whether this member has the cluster's newest settings, and a repeated decision would do nothing."""
+        is_current = self._runs and self.applied.decided is self._service.topology.settings
+        return is_current and all(map(self.applied.is_in_force, names))
 
     async def check_pairs(self, pairs: Sequence[tuple[str, str]]) -> Settings:
         """The first half of `set`. Returns the settings that they were checked against. Raises SetError."""
@@ -257,6 +281,8 @@ class ClusterSettings:
             if not values or outcome.refusal is not None:
                 return outcome
 
+        if await self._has_already(values):
+            return Outcome()
         return await self._ask_and_change(lambda _present: values)
 
     async def copy_databases(self, text: str) -> Outcome:

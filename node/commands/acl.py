@@ -25,6 +25,7 @@ from node.engine.requests.steps import Steps, in_slices
 from node.removed import unless_removed
 
 if TYPE_CHECKING:
+    from node.acl.cluster_users import ClusterUsers
     from node.engine.requests.session import Session
     from node.network.background_jobs import Job
 
@@ -57,7 +58,7 @@ def set_user(session: Session, args: list[bytes]) -> Reply:
     node = process_of(session)
     name, rules = shown(args[2]), list(map(shown, args[3:]))
     if node.cluster is not None and node.users.cluster is not None:
-        return _for_all_members(session, partial(node.users.cluster.set_user, name, rules), [name])
+        return _for_all_members(session, partial(_set_in_cluster, node.users.cluster, name, rules))
     try:
         node.users.set_user(name, rules)
     except RuleError as reason:
@@ -74,6 +75,12 @@ def delete_users(session: Session, args: list[bytes]) -> Reply:
         return node.users.delete(names)
     except RuleError as reason:
         raise CommandError(f"ERR {reason}") from None
+
+
+async def _set_in_cluster(users: ClusterUsers, name: str, rules: Sequence[str]) -> Reply:
+    if await users.set_user(name, rules):
+        await users.wait_known([name])
+    return OK
 
 
 def _for_all_members(session: Session, change: Job, names: Sequence[str] = ()) -> Reply:

@@ -24,6 +24,7 @@ from node.engine.requests.authorization import forbids_like
 from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import OK, CommandError, Reply
 from node.lifecycle.launcher_link import LauncherLink
+from node.network.inquiry import CONFIRMED
 from node.network.member_requests import member_login
 from node.removed import unless_removed
 
@@ -65,6 +66,9 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         for `grapevine seal`: a step towards encrypting this member's cluster bus.
     USERS version:register ...
         for other members: how many of these changes of users are in force here.
+    UNCHANGED version:register ... [name ...]
+        for other members: like APPLIED, with `confirmed` and this member's id if it knows of nothing newer
+        than these versions, and uses them. The names are parameters that it must have from the cluster.
     APPLIED
         for other members: the revision that this one has seen, then each refused name and its reason.
     PENDING
@@ -99,6 +103,8 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
         return _seal(session, integer(rest[0]), shown(rest[1]))
     if word == b"users" and rest:
         return _known_users(session, rest)
+    if word == b"unchanged" and rest:
+        return _unchanged(session, rest)
     if word == b"objection" and len(rest) <= 1:
         return _objection(session, shown(rest[0]) if rest else None)
     raise CommandError(f"ERR GRAPEVINE CONFIG takes {USAGE}")
@@ -221,6 +227,24 @@ def _known_users(session: Session, versions: list[bytes]) -> Reply:
         return [0 if users is None else users.count_known(map(shown, with_checkpoints(versions, 1_000)))]
     except ValueError:
         raise CommandError("ERR write each change as version:register") from None
+
+
+def _unchanged(session: Session, words: list[bytes]) -> Reply:
+    settings = _settings(session)
+    process = process_of(session)
+    if len(words) > len(BY_ANY_NAME):
+        raise CommandError("ERR too many parameters")
+    if process.cluster is None or process.users.cluster is None:
+        return _refusals(session, {})
+
+    service = process.cluster.service
+    parts = [shown(word).partition(":") for word in words]
+    are_newest = all(str(service.core.settled_version(name)) == text for text, colon, name in parts if colon)
+    names = [name for name, colon, _ in parts if not colon]
+
+    process.users.cluster.apply_register()
+    is_confirmed = are_newest and settings.are_in_force(names)
+    return _refusals(session, {CONFIRMED: service.id} if is_confirmed else {})
 
 
 def _check(session: Session, words: list[bytes]) -> Reply:

@@ -13,6 +13,7 @@ from client.call import connect
 from client.connection import Connection, NoAnswer
 from client.login import present_login
 from client.settings import as_dict
+from gossip.votes import VOTERS
 from node.network.connection_pool import ConnectionPool
 from node.network.endpoints import member_address
 
@@ -25,6 +26,8 @@ FIRST_POLL_S: Final = 0.000_1  # the decision was sent just before the question,
 KEPT_S: Final = 5.0
 ASKED_AT_ONCE: Final = 64
 SILENT: Final = "silent"
+CONFIRMED: Final = "confirmed"
+UNCHANGED_MS: Final = 250  # then a vote is faster, which needs only a majority
 
 type Answer = Mapping[str, str] | str
 """The member's reason for each name that it refuses; or SILENT."""
@@ -81,6 +84,34 @@ async def ask_members(
         for _ in range(min(len(others), ASKED_AT_ONCE)):
             nursery.start_soon(ask_some)
     return [(each, answers.get(each.id, SILENT)) for each in others]
+
+
+async def is_unchanged(
+    service: Service, registers: Sequence[str], parameters: Sequence[str], kept: KeptConnections
+) -> bool:
+    """Whether every member confirms that these registers stand as our topology shows them at the call.
+
+    Then a change to their present values needs no vote. A newer value, whether decided or only about to be,
+    has been accepted by some voter, or the voters have changed. Every voter denies both.
+
+    Args:
+        parameters: every other member must also use the cluster's setting of these.
+    """
+    topology = service.topology
+    members = [each for each in topology.members.values() if each.status != "left"]
+    software = topology.members[service.id].version  # an older release does not know the question
+    if not all(each.usable and each.version == software for each in members):
+        return False
+
+    versions = {name: service.core.settled_version(name) for name in (VOTERS, *registers)}
+    if None in versions.values():
+        return False
+
+    words = ["UNCHANGED", *(f"{version}:{name}" for name, version in versions.items()), *parameters]
+    answers = await ask_members(service, words, 0, UNCHANGED_MS, kept)
+    # Another process may have taken a member's address, so each confirms with its id.
+    confirmed = {service.id, *(member.id for member, answer in answers if answer == {CONFIRMED: member.id})}
+    return confirmed >= {*(each.id for each in members), *topology.voter_set.everyone()}
 
 
 async def _answer_of(

@@ -209,6 +209,9 @@ class AllPrimaries:
             finally:
                 self.changers.remove(client)
             return b"+OK\r\n"
+        if first is None and await config_set.changes_nothing(process_of(client), words):
+            return b"+OK\r\n"
+
         at_primaries = partial(self._ask_everybody, links, words, first)
         return await config_set.set_in_cluster(process_of(client), links.identity, words, at_primaries)
 

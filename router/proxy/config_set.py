@@ -3,6 +3,8 @@
 All members are asked about the parameters that the cluster can share. Then the primaries get the command, as
 the client's own, so they check its login. Then the cluster decides those parameters. The others belong to one
 machine, and stay on the primaries. But under `grapevine up`, all processes share the files for TLS.
+
+A command that changes nothing at any member is answered after one question to each.
 """
 
 from __future__ import annotations
@@ -61,6 +63,19 @@ async def set_in_cluster(
     if reply == b"+OK\r\n":
         await _follow(router, identity, words, checked)
     return reply
+
+
+async def changes_nothing(router: ProcessContext, words: Sequence[bytes]) -> bool:
+    """Whether every member confirms that it has all values of this CONFIG SET from the cluster already."""
+    assert router.settings is not None
+    pairs = [] if len(words) % 2 else pairs_of(words[2:])
+    if not pairs or not all(map(_is_shared, pairs)):
+        return False
+
+    try:
+        return await router.settings.has_already(pairs)
+    except SetError:  # a repeated name, which the primaries refuse
+        return False
 
 
 async def _check(router: ProcessContext, words: Sequence[bytes]) -> Settings | None:

@@ -105,6 +105,28 @@ def test_every_parameter_set_at_the_proxy_reaches_all_members_and_a_reset_takes_
         assert node.config_get(*wanted) == {name: before[name] for name in wanted}
 
 
+def test_the_same_value_at_the_proxy_is_decided_again_only_if_a_member_has_another(
+    cluster: LocalCluster,
+) -> None:
+    proxy = cluster.node(cluster.router_port, decode_responses=True)
+
+    def votes_to_set() -> int:
+        before = shared(proxy, "APPLIED")
+        assert proxy.config_set("slowlog-max-len", "77")
+        return int(shared(proxy, "APPLIED") != before)
+
+    try:
+        assert votes_to_set() == 1
+        wait_until(lambda: votes_to_set() == 0)  # a member that answers late causes a vote
+
+        for port in cluster.ports:
+            cluster.node(port).config_set("slowlog-max-len", "78")
+            assert votes_to_set() == 1
+            assert everywhere(cluster, "slowlog-max-len") == {"77"}
+    finally:
+        shared(proxy, "RESET", "slowlog-max-len")
+
+
 @pytest.mark.long
 def test_the_command_sets_shows_and_resets_and_status_finds_a_local_value(cluster: LocalCluster) -> None:
     assert config(cluster, "set", "TIMEOUT", "500", "slowlog-log-slower-than", "-1")[0] == 0

@@ -72,6 +72,7 @@ class Member:
         self.topology, self.seeds = topology_of({}, ranges, free=members, **view), seeds
         self.node, self.exchange_soon = Ours(*settings), Mock()
         self.save, self.save_soon = AsyncMock(), Mock()
+        self.core = Mock(settled_version=lambda _register: None)  # so every change takes a vote
         self.users = ClusterUsers(self.node.users, self, searches=searches)
 
     def decide(self, **users):

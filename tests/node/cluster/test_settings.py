@@ -7,6 +7,7 @@ import trio
 
 from gossip.register import ChangeRefused
 from gossip.settings_register import CHANGING_ROW, SETTINGS_REGISTER, Settings
+from gossip.votes import VOTERS, Value
 from node.cluster import settings as module
 from node.cluster.settings import ClusterSettings, Outcome
 from node.commands import cluster_settings
@@ -14,6 +15,7 @@ from node.config.cluster_parameters import why_not_shared
 from node.config.config import SetError
 from node.config.redis_conf import EFFECTIVE_PARAMETERS
 from node.engine.requests.reply import CommandError
+from node.network import inquiry
 from node.network.inquiry import SILENT
 from tests.node.follow.clusters import start_ours
 from tests.support.in_process import call
@@ -40,6 +42,7 @@ ODD_VALUES = (
 @pytest.fixture(autouse=True)
 def _patient_confirmations(monkeypatch):
     monkeypatch.setattr(module, "CONFIRM_MS", 20_000)
+    monkeypatch.setattr(inquiry, "UNCHANGED_MS", 20_000)
 
 
 @pytest.fixture
@@ -88,6 +91,100 @@ async def test_all_members_have_a_change_when_it_returns(pair):
     assert (values(pair, "hz"), values(pair, "timeout")) == (["10", "10"], ["5", "5"])
     fields = dict(first.info_fields())
     assert (fields["grapevine_settings_revision"], fields["grapevine_settings_count"]) == (2, 1)
+
+
+async def settled(cluster, register=SETTINGS_REGISTER):
+    """Returns when all members know the same of this register and of the voters."""
+    cores = [each.service.core for each in cluster.nodes]
+
+    def agree(name):
+        versions = {core.settled_version(name) for core in cores}
+        return len(versions) == 1 and None not in versions
+
+    await until(lambda: agree(register) and agree(VOTERS))
+
+
+def count_votes(monkeypatch, node, register):
+    propose, votes = node.service.propose, []
+
+    async def proposing(name, change, **options):
+        if name == register:
+            votes.append(change)
+        return await propose(name, change, **options)
+
+    monkeypatch.setattr(node.service, "propose", proposing)
+    return votes
+
+
+async def test_a_change_that_changes_nothing_gets_no_vote(pair, monkeypatch):
+    first, second = (each.settings for each in pair.nodes)
+    await first.set([("hz", "20"), ("timeout", "5")])
+    await first.reset(["timeout"])
+    await settled(pair)
+    votes = count_votes(monkeypatch, pair.nodes[1], SETTINGS_REGISTER)
+
+    assert await second.set([("HZ", "20")]) == await second.reset(["timeout"]) == Outcome()
+    assert not votes
+
+    await second.set([("hz", "20"), ("timeout", "6")])
+    assert votes
+    assert values(pair, "timeout") == ["6", "6"]
+
+
+@pytest.mark.parametrize("differing", [0, 1])
+async def test_the_same_value_again_replaces_a_members_own(pair, differing):
+    await pair.nodes[0].settings.set([("hz", "20")])
+    await settled(pair)
+    pair.nodes[differing].config.set_many([("hz", "30")])
+
+    await pair.nodes[0].settings.set([("hz", "20")])
+    assert values(pair, "hz") == ["20", "20"]
+
+
+@pytest.mark.parametrize("stale", [0, 1])
+async def test_a_member_that_has_missed_a_change_does_not_take_its_value_for_the_same(
+    pair, monkeypatch, stale
+):
+    behind, ahead = pair.nodes[stale], pair.nodes[1 - stale]
+    await behind.settings.set([("hz", "20")])
+    await behind.users.cluster.set_user("app", ["on"])
+    await settled(pair)
+
+    monkeypatch.setattr(module, "CONFIRM_MS", 200)
+    monkeypatch.setattr(behind.service.core, "learn", lambda _news: None)
+    await ahead.settings.set([("hz", "30")])
+    await ahead.users.cluster.set_user("app", ["off"])
+    assert (behind.config.show("hz"), behind.users.accounts["app"].enabled) == ("20", True)
+
+    await behind.settings.set([("hz", "20")])
+    assert await behind.users.cluster.set_user("app", ["on"])
+    await until(lambda: ahead.config.show("hz") == "20" and ahead.users.accounts["app"].enabled)
+
+
+async def test_a_value_that_a_voter_has_accepted_in_silence_is_not_left_to_win_later(pair):
+    await pair.nodes[0].settings.set([("hz", "20")])
+    await settled(pair)
+    voter = next(each for each in pair.nodes if each.service.core.voting.registers.is_voter)
+    asker = next(each for each in pair.nodes if each is not voter)
+    assert await asker.settings.has_already([("hz", "20")])
+
+    ledger = voter.service.core.voting.registers.acceptor.ledgers[SETTINGS_REGISTER]
+    newer = voter.settings.applied.decided.changed({"hz": "30"})
+    ledger.accepted = Value(ledger.accepted.version + 1, newer.to_data())
+    assert not await asker.settings.has_already([("hz", "20")])
+    assert not await voter.settings.has_already([("hz", "20")])
+
+
+async def test_rules_that_a_user_has_already_get_no_vote(pair, monkeypatch):
+    rules = ["on", ">secret", "~app:*", "+@read"]
+    assert await pair.nodes[0].users.cluster.set_user("app", rules)
+    await settled(pair, "user/app")
+    votes = count_votes(monkeypatch, pair.nodes[1], "user/app")
+
+    assert not await pair.nodes[1].users.cluster.set_user("app", rules)
+    assert not votes
+    assert await pair.nodes[1].users.cluster.set_user("app", ["+set"])
+    assert votes
 
 
 @pytest.mark.parametrize("refusing", [0, 1])
