@@ -10,14 +10,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import starmap
-from typing import Final
 
 import trio
 from trio.lowlevel import Abort, RunVar, Task, current_task, reschedule, wait_task_rescheduled
 
-REST_S: Final = 0.003  # in which the requests that have waited for one task get their replies
-LATE_MS_MAX: Final = 20  # a sleep that is no longer than this paces some work, and ends on time
+from foundation.waiting_clients import serve_waiting_clients
 
 
 class Alarm:
@@ -41,7 +38,7 @@ class Alarm:
             reschedule(task)
 
     async def sleep(self, duration_ms: int) -> None:
-        """Returns after `duration_ms` and up to LATE_MS_MAX more, or after a `ring`. A checkpoint."""
+        """Returns after `duration_ms`, or after a `ring`. A checkpoint."""
         clock = _CLOCK.get()
         if self._rung or duration_ms <= 0:
             await trio.lowlevel.checkpoint()
@@ -50,15 +47,26 @@ class Alarm:
                 self._task = current_task()
                 await wait_task_rescheduled(self._abort)
         else:
-            due_s = trio.current_time() + duration_ms / 1000
-            late_ms = LATE_MS_MAX if duration_ms > LATE_MS_MAX else 0
-            clock.windows[self] = due_s, due_s + late_ms / 1000
-            self._task = current_task()
-            try:
-                await wait_task_rescheduled(self._abort)
-            finally:
-                del clock.windows[self]
+            await self._sleep_on(clock, duration_ms)
         self._rung = False
+
+    async def _sleep_on(self, clock: AlarmClock, duration_ms: int) -> None:
+        """Clients need not wait for the task's work and for the passes through trio around it in a row."""
+        due_s = trio.current_time() + duration_ms / 1000
+        await serve_waiting_clients()
+        if self._rung or _CLOCK.get() is not clock:  # a request has rung, or the loop has ended in a halt
+            await trio.lowlevel.checkpoint()
+            return
+
+        clock.due_s[self] = due_s
+        self._task = current_task()
+        try:
+            await wait_task_rescheduled(self._abort)
+        finally:
+            del clock.due_s[self]
+
+        if trio.current_time() >= due_s:  # whoever rings earlier is waiting for the task
+            await serve_waiting_clients()
 
     def _abort(self, _raise_cancel: object) -> Abort:
         self._task = None
@@ -69,31 +77,21 @@ class AlarmClock:
     """The alarms that tasks sleep on, for the loop that rings them.
 
     Attributes:
-        windows: when each may ring at the earliest and must at the latest, on trio's clock.
+        due_s: when each rings, on trio's clock.
     """
 
     def __init__(self) -> None:
-        self.windows: dict[Alarm, tuple[float, float]] = {}
-        self._rung_s = -math.inf
+        self.due_s: dict[Alarm, float] = {}
 
     def seconds_to_next(self) -> float:
-        return min(starmap(self._turn_s, self.windows.values()), default=math.inf) - trio.current_time()
+        return min(self.due_s.values(), default=math.inf) - trio.current_time()
 
     def ring_due(self) -> None:
-        """Rings the alarms whose turn has come."""
+        """Rings the alarms whose time has come."""
         now_s = trio.current_time()
-        for alarm, window in self.windows.items():
-            if alarm.is_sleeping and self._turn_s(*window) <= now_s:
+        for alarm, due_s in self.due_s.items():
+            if due_s <= now_s and alarm.is_sleeping:
                 alarm.ring()
-                self._rung_s = now_s
-
-    def _turn_s(self, due_s: float, latest_s: float) -> float:
-        """When an alarm rings: after a rest from the last one, and from gossip, which has the beat itself.
-
-        Timers share their beats (timer_alignment.py), and their tasks in a row would make one long pause for
-        the clients.
-        """
-        return min(max(due_s, self._rung_s) + REST_S, latest_s)
 
 
 _CLOCK: RunVar[AlarmClock | None] = RunVar("alarm clock", default=None)
@@ -112,5 +110,5 @@ def alarm_clock() -> Iterator[AlarmClock]:
         _LOOPS.set(_LOOPS.get() - 1)
         if not _LOOPS.get():
             _CLOCK.set(None)
-            for alarm in clock.windows:
+            for alarm in clock.due_s:
                 alarm.ring()

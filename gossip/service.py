@@ -30,6 +30,7 @@ from typing import Final
 import trio
 
 from foundation.alarm import Alarm
+from foundation.waiting_clients import clients_are_waiting, serve_waiting_clients
 from gossip.actions import (
     Announce,
     CheckPort,
@@ -616,6 +617,8 @@ class Service(Membership):
         gathering = Alarm()
 
         while True:
+            await serve_waiting_clients()
+
             # Sleep until a datagram arrives or a timer is due.
             self._nap_end_ms = self.core.next_due_ms()
             wait_ms = self._nap_end_ms - boottime_ms()
@@ -625,6 +628,7 @@ class Service(Membership):
                     await datagrams.wait_readable()
             else:
                 await trio.lowlevel.checkpoint()
+            await serve_waiting_clients()
 
             if self._fatal is not None:
                 raise self._fatal
@@ -655,6 +659,12 @@ class Service(Membership):
 
     async def _drain(self, datagrams: DatagramSockets) -> None:
         """Handles the waiting datagrams in batches, so that a flood does not delay clients."""
+        # A request may take long. The replies that arrive meanwhile must be read before any timer runs.
+        while await self._handle_waiting(datagrams):
+            pass
+
+    async def _handle_waiting(self, datagrams: DatagramSockets) -> bool:
+        """Returns whether it has served clients between the datagrams."""
         waiting = list(datagrams.receive(self.config.datagram_bytes_max, DATAGRAMS_PER_TURN * TURNS_MAX))
 
         # An overloaded voter would never catch up if it answered every repetition of a request.
@@ -663,11 +673,17 @@ class Service(Membership):
             self._dropped["backlog"] += len(waiting) - len(newest)
             waiting = newest
 
+        has_served = False
         for count, (data, source) in enumerate(waiting, 1):
             self._on_datagram(data, source)
             if count % DATAGRAMS_PER_TURN == 0:
                 self.carry_out()  # send replies now, not at the end of the flood
                 await trio.lowlevel.checkpoint()
+            elif len(waiting) < DATAGRAMS_PER_TURN and clients_are_waiting():
+                self.carry_out()  # first, so that a request finds all that the datagrams have changed
+                await serve_waiting_clients()
+                has_served = True
+        return has_served
 
     async def _write(self) -> None:
         """Writes the state file on each `Persist` or `save_soon`."""

@@ -15,6 +15,9 @@ The pump reads trio's next deadline only when it begins to run. So a command's h
 pump must not shorten a task's deadline: it wakes the task instead. A pass through trio after each of them
 would cost twice as much as a short command.
 
+The node's beat is no task: the pump runs its steps between two turns. The periodic tasks run a turn
+themselves between their steps, if a client waits (foundation/waiting_clients.py).
+
 A command or a script may run long, but the lease and gossip cannot wait. So it halts every few ms, together
 with the pump's turn, and the few tasks that may run get a pass through trio (halting.py).
 """
@@ -25,13 +28,15 @@ import math
 import os
 import select
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 import trio
 import trio.lowlevel
 
 from foundation.alarm import alarm_clock
+from foundation.timer_alignment import IDLE_BEAT_MS
+from foundation.waiting_clients import offering
 from node.engine.memory.checkpoints import is_halted
 from node.engine.scripts.long_work import LongWork
 from node.engine.sockets.pump import Pump
@@ -41,7 +46,7 @@ from node.halting import release_held
 # sockets/pump.pyx), so a task waits up to 2 ms. One pass through trio costs about 60 us, or 6 %.
 SHARED_US: Final = 1_000
 # How long the pump runs while no task is ready. It bounds the delay of events that wake neither loop.
-ALONE_US: Final = 100_000
+ALONE_US: Final = 1_000 * IDLE_BEAT_MS
 # After a halt, the tasks that have waited get at most this many passes through trio before the next request.
 CATCH_UP_PASSES: Final = 32
 SLEEP_MAX_S: Final = 60.0  # when trio has no deadline at all
@@ -73,6 +78,7 @@ class RunnableTasks(trio.abc.Instrument):
 async def drive_pump(
     pump: Pump,
     on_halt: Callable[[], None] | None = lambda: None,
+    beat: Iterator[int] | None = None,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
@@ -80,15 +86,16 @@ async def drive_pump(
 
     Args:
         on_halt: called in each halt of a long request. None: requests never halt.
+        beat: see LongWork. The rules for a command's handler apply to its steps.
     """
     bystanders = RunnableTasks(pump, trio.lowlevel.current_task())
     trio.lowlevel.add_instrument(bystanders)
-    turns = LongWork(pump, on_halt is not None)
+    turns = LongWork(pump, on_halt is not None, beat)
     try:
         pump.watch_others(await epoll_of_trio())
         while not pump.measure_ticks():  # noqa: ASYNC110 (time itself is awaited)
             await trio.sleep(TICKS_PAUSE_S)
-        with alarm_clock() as alarms:
+        with alarm_clock() as alarms, offering(turns):
             task_status.started()
             while True:
                 if release_held():

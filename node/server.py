@@ -23,7 +23,7 @@ import secrets
 import ssl
 import sys
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -31,7 +31,6 @@ from typing import Final
 import trio
 
 from client.topology import Address, BadView, parse_address
-from foundation.alarm import Alarm
 from foundation.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from gossip.service import Service
 from gossip.state import StateError
@@ -74,7 +73,7 @@ from node.context import InfoSection, leads_stream
 from node.databases import MemberDatabases, stored_count
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
-from node.engine.memory.checkpoints import stop_halted, when_open
+from node.engine.memory.checkpoints import Job, stop_halted, when_open
 from node.engine.requests.pubsub import close_with_handover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
@@ -127,6 +126,7 @@ from node.version import GRAPEVINE_VERSION, REDIS_VERSION
 from node.write_refusals import Reason, WriteRefusals
 
 IDLE_COMMANDS: Final = 5  # per beat; replicas' acknowledgements and a primary's pings do not count as load
+AFTER_CLIENTS: Final = 0  # the next step of a beat is due when the waiting clients are served
 EXIT_WRITES_LOST: Final = 3
 EARLY_SAVE_S: Final = 2  # a longer wait for a replica saves meanwhile, because a supervisor may kill us
 ABANDON_MS: Final = 1500  # longer than STOP_AFTER_MS, so that a script that can be stopped ends in order
@@ -232,6 +232,7 @@ class Node:
             on_cycle=self.slow_commands.on_cycle,
         )
         self._housekeeping_due = trio.Event()
+        self._slow_beat_ms = 0
 
         self.memory = MemoryKeeper(config, self.pump, self.replication, self._shard_replica_count)
         self._scheduler = Scheduler(
@@ -472,10 +473,10 @@ class Node:
         self.replication.data.begin_loading()  # before /readyz can be asked
         await nursery.start(withhold_while_marked, Path(self.config.text("dir")), self.engine)
         await nursery.start(despite_halts, serve_pages, self)
-        await nursery.start(despite_halts, drive_pump, self.pump, partial(self._during_halt, nursery))
+        on_halt = partial(self._during_halt, nursery)
+        await nursery.start(despite_halts, drive_pump, self.pump, on_halt, self._beat())
         await nursery.start(self.memory.run)
 
-        nursery.start_soon(self._beat)
         nursery.start_soon(self._clock.run)
         nursery.start_soon(self._do_housekeeping)
         nursery.start_soon(watch_tls_files, self.config)
@@ -735,44 +736,60 @@ class Node:
             await departure.run(keeps_vote=self.replication.feeder.expects_stop())
         return departure
 
-    async def _beat(self) -> None:
-        """Runs the periodic checks `hz` times a second, and begins the housekeeping."""
-        alarm = Alarm()
+    def _beat(self) -> Iterator[int]:
+        """Runs the periodic checks `hz` times a second, and begins the housekeeping. See LongWork."""
         commands = -IDLE_COMMANDS - 1
         while True:
-            now_ms = boottime_ms()
             period_ms = max(1, 1000 // self.config.integer("hz"))
             before = commands
-            commands = self.engine.statistics()["commands"]
+            commands = self.engine.command_count
             is_idle = 0 <= commands - before <= IDLE_COMMANDS and not self.housekeeping.more
             if is_idle:
                 period_ms = max(period_ms, self._idle_beat_ms())
-            await alarm.sleep(next_beat_ms(now_ms, period_ms) - now_ms)
+            yield next_beat_ms(boottime_ms(), period_ms)
 
             self.pump.tick()
-            self.meter.sample(self.engine.monotonic_now_ms)
-            turns = self.pump.take_turns()
-            self.meter.add_turns(*turns)
-            self.meter.add_step(self.housekeeping.take_longest_us())
-            self.meter.add_sleeps(*self.pump.take_sleeps())
-            self.slow_commands.on_cycle("turn", turns[2])
+            self._take_samples()
+            yield AFTER_CLIENTS
 
+            self._tick_parts()
+            yield AFTER_CLIENTS
+
+            # Mostly no work is left after one step, and the task of the housekeeping can sleep on.
+            is_due = self.housekeeping.more or self.housekeeping.rest_ms(boottime_ms())
+            if is_due or Job(self.housekeeping.step).result():
+                self._housekeeping_due.set()
+
+    def _take_samples(self) -> None:
+        self.meter.sample(self.engine.monotonic_now_ms)
+        turns = self.pump.take_turns()
+        self.meter.add_turns(*turns)
+        self.meter.add_step(self.housekeeping.take_longest_us())
+        self.meter.add_sleeps(*self.pump.take_sleeps())
+        self.slow_commands.on_cycle("turn", turns[2])
+
+    def _tick_parts(self) -> None:
+        """Each call finds cold caches, so a part gets one only if it may have work."""
+        now_ms = self.engine.monotonic_now_ms
+        is_slow_beat = now_ms >= self._slow_beat_ms  # as often as an idle node beats
+        if is_slow_beat:
+            self._slow_beat_ms = next_beat_ms(now_ms, IDLE_BEAT_MS)
             self._clock.tick()
-            self._count_replicas()
+        if is_slow_beat or self.persistence.needs_each_beat:
             self.persistence.tick()
-            self.memcached.tick()
+
+        self.memcached.tick()
+        self.namespaces.tick()
+        self.housekeeping.tick()
+
+        if self.config.integer("min-replicas-to-write"):
+            self._count_replicas()
+        if self.tiering.is_on:
             self.tiering.tick()
-            self.namespaces.tick()
             if self.cluster is not None:
                 self.cluster.shard_role.fitness.note_disk(failed=bool(self.tiering.problem))
-            if search := used_service(self.engine):
-                search.tick()
-            self.housekeeping.tick()
-
-            # An idle node has no work left after one step, and so needs no turn of the other task.
-            is_due = self.housekeeping.more or self.housekeeping.rest_ms(boottime_ms())
-            if is_due or await run_as_request(self.housekeeping.step):
-                self._housekeeping_due.set()
+        if search := used_service(self.engine):
+            search.tick()
 
     def _idle_beat_ms(self) -> int:
         """Keys must expire on time, whatever the cluster's timings are."""

@@ -30,6 +30,9 @@ class WriteRefusals:
 
     def note(self, reason: Reason, text: bytes | None) -> None:
         """Sets the error reply for this reason; None clears it."""
+        if text == self._texts[reason]:
+            return
+
         self._texts[reason] = text
         self._engine.write_refusal = next(filter(None, self._texts.values()), None)
         faults = (each for why, each in self._texts.items() if why is not Reason.FOLLOWING)

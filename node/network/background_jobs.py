@@ -22,6 +22,7 @@ import trio
 
 from client.host_names import resolving
 from client.tls import Stream, close_at_once, open_stream, present_tls, server_name
+from foundation.waiting_clients import serve_waiting_clients
 from gossip.register import ChangeRefused, NoMajority
 from node.engine.requests.reply import BLOCKED, OUTCOME_NOTE, CommandError, Failure, Reply
 from node.network.boundary import boundary
@@ -44,8 +45,10 @@ PIECE_BYTES: Final = 1 << 20  # sending this much of a request counts as progres
 
 
 async def pause(pause_ms: int) -> None:
-    """Sleeps for `pause_ms`."""
+    """Sleeps for `pause_ms`. Trio's order is random, so it alone could run two steps of a job in a row."""
+    await serve_waiting_clients()
     await trio.sleep(pause_ms / 1000)
+    await serve_waiting_clients()
 
 
 async def _finish(work: Awaitable[None]) -> None:

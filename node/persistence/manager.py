@@ -578,6 +578,11 @@ class Persistence(DataFiles):
         if not self._switching:
             self._switching = self._jobs.start_own(switch, urgent=True)
 
+    @property
+    def needs_each_beat(self) -> bool:
+        """Whether `tick` has more to watch than the `save` rules, which count in seconds."""
+        return self._save_due_ms is not None or self._config.flag("appendonly")
+
     def tick(self) -> None:
         """Starts a snapshot if a `save` rule is due. Call it a few times a second."""
         self._judge_writes()

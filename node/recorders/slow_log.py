@@ -227,4 +227,5 @@ class SlowCommands:
             event: Redis's `expire-cycle` or `eviction-cycle`; or `turn`, the longest time between two polls
                 of the clients since the last beat, whatever its cause.
         """
-        self.latency.add(event, self._clock_us() // 1_000_000, duration_us // 1000)
+        if self.latency.threshold_ms:
+            self.latency.add(event, self._clock_us() // 1_000_000, duration_us // 1000)

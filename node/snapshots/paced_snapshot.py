@@ -208,7 +208,7 @@ class Paced:
         return self._writer.step(want_bytes)
 
     def _commands(self) -> int:
-        return self.engine.statistics()["commands"]
+        return self.engine.command_count
 
 
 class PacedSnapshot(Paced):

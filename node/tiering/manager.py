@@ -69,6 +69,10 @@ class Tiering:
                 await trio.to_thread.run_sync(file.remove, abandon_on_cancel=True)
 
     @property
+    def is_on(self) -> bool:
+        return self._tier is not None
+
+    @property
     def problem(self) -> str:
         """Why the disk counts as failed; empty if it works, or tiering is off."""
         return "" if self._tier is None else self._tier.problem

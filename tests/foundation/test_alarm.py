@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from foundation.alarm import LATE_MS_MAX, REST_S, Alarm, alarm_clock
+from foundation.alarm import Alarm, alarm_clock
 
 
 async def ring_alarms(task_status: trio.TaskStatus[None]) -> None:
@@ -45,34 +45,9 @@ async def test_nobody_sleeps_for_ever_when_the_loop_ends(autojump_clock: MockClo
     assert trio.current_time() == 0
 
 
-async def test_alarms_of_one_beat_ring_apart_unless_they_are_late(
+async def test_alarms_of_one_beat_ring_together_and_on_time(
     mock_clock: MockClock, nursery: trio.Nursery
 ) -> None:
-    woken = []
-
-    async def sleep() -> None:
-        await Alarm().sleep(1_000)
-        woken.append(True)
-
-    async def count_after(seconds: float) -> int:
-        mock_clock.jump(seconds)
-        clock.ring_due()
-        await wait_all_tasks_blocked()
-        return len(woken)
-
-    with alarm_clock() as clock:
-        for _ in range(5):
-            nursery.start_soon(sleep)
-        await wait_all_tasks_blocked()
-
-        assert await count_after(1) == 0
-        assert clock.seconds_to_next() == pytest.approx(REST_S)
-        assert [await count_after(0.6 * REST_S) for _ in range(4)] == [0, 1, 1, 2]
-        assert await count_after(LATE_MS_MAX / 1000) == 5
-
-
-async def test_short_sleeps_end_on_time(mock_clock: MockClock, nursery: trio.Nursery) -> None:
-    """The rests of a full sync last a millisecond."""
     alarms = [Alarm(), Alarm()]
     with alarm_clock() as clock:
         for each in alarms:

@@ -664,6 +664,10 @@ cdef class Engine:
         """
         self.limits.bulk_len_max = <Py_ssize_t> bulk_len_max
 
+    @property
+    def command_count(self):
+        return self.counters.commands
+
     def statistics(self):
         """The counters since start or the last reset, as a dict of ints."""
         return self.counters

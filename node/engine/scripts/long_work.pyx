@@ -4,6 +4,8 @@ The pump runs on a stack of its own (a greenlet). A request that is still runnin
 (memory/checkpoints.pyx): its stack stays as it is, with the pump's turn on it. The engine is closed, trio runs the few tasks that may
 run (node/halting.py), and the pump answers the few commands without data. Then the request gets its next slice.
 
+The node's beat runs on the pump's stack too, because two passes through trio would cost more than a beat without work.
+
 Rejected: refusing long commands, which Redis serves; writing each command as a generator, which slows the short ones; and serving
 other keys meanwhile, which made every part of the node reckon with half a command.
 """
@@ -14,7 +16,7 @@ import select
 cimport cython
 from cpython.object cimport PyObject
 from greenlet import GreenletExit, getcurrent, greenlet
-from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.stdint cimport INT64_MAX, int64_t, uint32_t, uint64_t
 
 from node.engine.memory.checkpoints cimport Supervisor, begin_work, end_work, progress, supervise
 from node.engine.memory.span cimport span_of
@@ -27,6 +29,7 @@ from node.engine.requests.resp cimport resp_line
 from node.engine.requests.session cimport Session
 from node.engine.scripts.scripts cimport Scripts, scripts_of
 from node.engine.sockets.channels cimport channel_input_ended, is_channel
+from node.engine.sockets.poller cimport OTHERS_TAG, WAKE_TAG, epoll_event
 from node.engine.sockets.pump cimport Pump
 from node.engine.sockets.ticks cimport CLOCK_BOOTTIME, clock_us
 
@@ -39,6 +42,7 @@ from node.engine.requests.transaction import transaction_may_write
 cdef enum:
     FIRST_SLICE_US = 20000  # nearly all commands end within it
     SLICE_US = 5000
+    SPARE_US = 500  # for turns between the steps of periodic work, until the pump is next out of work
     GRANT_BYTES = 1 << 20  # a reply beyond the budget's limit asks for this much more at a time
     RUNS_SCRIPT = FLAG_MAY_REPLICATE | FLAG_MOVABLEKEYS
 
@@ -58,6 +62,8 @@ cdef class LongWork(Supervisor):
 
     Args:
         halts: False for a process without data, whose requests run to their end at once.
+        beat: the periodic work, which runs between two turns. After each step it yields when the next one is due, in ms of
+            CLOCK_BOOTTIME; 0: as soon as the waiting clients are served. It never ends.
     """
 
     cdef Pump pump
@@ -69,6 +75,9 @@ cdef class LongWork(Supervisor):
     cdef tuple order  # the function that the worker calls next, and its arguments
     cdef Session own  # the internal session under which jobs run
     cdef int64_t turn_halted_ms  # the duration of this turn's requests that have halted; -1: none has
+    cdef int64_t spare_us  # what is left of SPARE_US
+    cdef object beat
+    cdef int64_t beat_us  # when its next step is due
 
     # The running request.
     cdef Session session  # None: it has not halted
@@ -83,7 +92,7 @@ cdef class LongWork(Supervisor):
     cdef Py_ssize_t granted_bytes  # the size up to which memory is known to hold its reply
     cdef Py_ssize_t refused_bytes  # the size at which it did not; 0: none
 
-    def __cinit__(self, Pump pump not None, bint halts=True):
+    def __cinit__(self, Pump pump not None, bint halts=True, beat=None):
         self.pump = pump
         self.engine = pump.engine
         self.halts = halts
@@ -91,6 +100,8 @@ cdef class LongWork(Supervisor):
         self.scripts.halt = self._halt if halts else None
         self.own = Session(self.engine, session_id=-1)
         self.turn_halted_ms = -1
+        self.beat = beat
+        self.beat_us = INT64_MAX if beat is None else 0
         self.root = getcurrent()
         self.worker = greenlet(self._work)
         self.worker.gr_context = contextvars.copy_context()
@@ -107,13 +118,22 @@ cdef class LongWork(Supervisor):
             self._serve_others()
             self._switch()
         elif not progress.halted:  # tests may have several engines in one process
-            self.order = self.pump.run, (budget_us, sleep_us)
+            self.order = self._run_pump, (budget_us, sleep_us)
             self._switch()
+
+    def are_waiting(self):
+        return not progress.halted and getcurrent() is self.root and self._clients_wait()
+
+    def serve_waiting(self):
+        self.order = self._run_spare_turn, ()
+        self._switch()
 
     def start(self, job):
         if getcurrent() is self.root:
             self.order = self._run_job, (job,)
             self._switch()
+        elif getcurrent() is self.worker and progress.session == NULL:  # a step of the beat
+            self._run_job(job)
         else:
             job.run()
 
@@ -156,6 +176,65 @@ cdef class LongWork(Supervisor):
             before_stack_switch()
             self.root.switch(error)
 
+    # ------------------------------------------------------------------------------- the beat, and spare turns
+
+    def _run_pump(self, int64_t budget_us, int64_t sleep_us):
+        """Like Pump.run, with the beats that fall into its time. Trio gets a pass only if a task has work."""
+        cdef int64_t now_us = clock_us(CLOCK_BOOTTIME)
+        cdef int64_t ends_us = now_us + budget_us
+        cdef int64_t wakes_us = now_us + sleep_us
+        cdef bint has_woken
+
+        while True:
+            has_woken = now_us >= self.beat_us and self._run_beat()
+            if self.turn_halted_ms >= 0:  # the tasks that have waited go first
+                return
+
+            now_us = clock_us(CLOCK_BOOTTIME)
+            if has_woken or now_us >= wakes_us:
+                if not self.pump.run(0 if sleep_us else budget_us, 0):
+                    self.spare_us = SPARE_US
+                return
+
+            self.spare_us = SPARE_US
+            self.pump.run(ends_us - now_us, max(min(wakes_us, self.beat_us) - now_us, 1))
+            now_us = clock_us(CLOCK_BOOTTIME)
+            if self.pump._others_due or not self.beat_us <= now_us < min(wakes_us, ends_us):
+                return
+
+    cdef bint _run_beat(self) except -1:
+        """Runs the steps of one beat, with a turn between two if a client waits. Returns whether a task has got work."""
+        cdef bint has_woken = False
+        self.pump._others_due = False
+        while self.turn_halted_ms < 0:
+            self.beat_us = 1000 * next(self.beat)
+            has_woken |= self.pump._others_due
+            if self.beat_us > 0:
+                break
+
+            if self.turn_halted_ms < 0 and self._clients_wait():
+                self._run_spare_turn()
+                has_woken |= self.pump._others_due
+        return has_woken
+
+    cdef bint _clients_wait(self) noexcept:
+        cdef epoll_event events[2]  # one may be that of trio
+        cdef bint found = False
+        cdef int index
+        if self.spare_us <= 0:
+            return False
+
+        for index in range(self.pump.poller.poll_events(events, 2)):
+            found |= events[index].data.u64 != OTHERS_TAG
+            if events[index].data.u64 == WAKE_TAG:  # unlike the other events, the turn's poll would not repeat it
+                self.pump.poller.wake()
+        return found
+
+    def _run_spare_turn(self):
+        cdef int64_t began_us = clock_us(CLOCK_BOOTTIME)
+        self.pump.run(0, 0)
+        self.spare_us -= 1 + clock_us(CLOCK_BOOTTIME) - began_us
+
     # --------------------------------------------------------------------------------------------- halting
 
     def _halt(self):
@@ -171,6 +250,7 @@ cdef class LongWork(Supervisor):
             self._mark_in_halt(True)
             self.pump._halt_session_id = engine.next_session_id
             self.pump._is_overtime = False
+            self.spare_us = 0  # after a halt, the tasks that have waited go before any client
         progress.halted = progress.noted = True
         try:
             before_stack_switch()

@@ -9,9 +9,10 @@ from node.commands import all_commands
 from node.engine.compiled_commands import install_compiled
 from node.engine.data.audit import audit
 from node.engine.data.rdb import SnapshotWriter
+from node.engine.requests.chores import SLICE_ELEMENTS, SLICES_MAX
 from node.engine.requests.engine import Engine
 from node.engine.requests.session import Session
-from node.lifecycle.housekeeping import SHARE, SLICE_ELEMENTS, SLICES_MAX, STEP_US, Housekeeping
+from node.lifecycle.housekeeping import SHARE, STEP_US, Housekeeping
 
 STEP_ELEMENTS_MAX = SLICE_ELEMENTS * SLICES_MAX
 
