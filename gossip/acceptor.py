@@ -14,10 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from operator import attrgetter, ne
 from typing import Final
 
-from gossip.derived import Derived
+from gossip.chunked_table import ChunkedTable
 from gossip.topology import USER_PREFIX
 from gossip.votes import (
     NAMES_MAX,
@@ -66,10 +65,8 @@ class Ledger:
     promised_ms: int = 0
 
 
-_DURABLE_FIELDS: Final = attrgetter("promised", "accepted_ballot", "accepted")
-
-
-def _plain_ledger(_register: str, fields: tuple[Ballot, Ballot | None, Value | None]) -> Plain:
+def _plain_ledger(ledger: Ledger) -> Plain:
+    fields = ledger.promised, ledger.accepted_ballot, ledger.accepted
     return tuple(None if each is None else each.to_wire() for each in fields)
 
 
@@ -99,7 +96,8 @@ class Acceptor:
         self.may_change = may_change
         self._busy_timeout_ms = busy_timeout_ms
         self.ledgers: dict[str, Ledger] = {}
-        self._plain_ledgers = Derived(_plain_ledger, ne)
+        self._saved: ChunkedTable[Plain] = ChunkedTable()  # the ledgers at the last `durable_state`
+        self._unsaved: dict[str, Ledger] = {}  # those that may have changed since then
 
     def learn_voter_set(self, voter_set: VoterSet) -> bool:
         """Adopts a decided voter set if it is newer, and returns whether it was. Older sets are refused."""
@@ -130,6 +128,7 @@ class Acceptor:
                 reason = f"this voter already holds the registers of {USER_NAMES_MAX} users"
                 return Declined(request.register, request.ballot, reason), changed
             ledger = self.ledgers[request.register] = Ledger()
+        self._unsaved[request.register] = ledger
 
         if isinstance(request, Accept) and request.ballot == ledger.accepted_ballot:
             # A duplicate; newer promises do not matter.
@@ -180,7 +179,7 @@ class Acceptor:
     def begin_with(self, values: Mapping[str, Value]) -> None:
         """Marks a new cluster's initial values as accepted, under a ballot that any round outranks."""
         for name, value in values.items():
-            self.ledgers[name] = Ledger(INITIAL_BALLOT, INITIAL_BALLOT, value)
+            self.ledgers[name] = self._unsaved[name] = Ledger(INITIAL_BALLOT, INITIAL_BALLOT, value)
 
     def let_others_in(self, register: str, ballot: Ballot) -> None:
         """Ends the reservation of a proposer that backs off, so that it does not block others."""
@@ -188,9 +187,15 @@ class Acceptor:
         if ledger is not None and ledger.promised == ballot:
             ledger.busy_until_ms = 0
 
+    def forget_all(self) -> None:
+        self.ledgers = {}
+        self._saved = ChunkedTable()
+        self._unsaved = {}
+
     def durable_state(self) -> dict[str, Plain]:
-        votes = dict(zip(self.ledgers, map(_DURABLE_FIELDS, self.ledgers.values()), strict=True))
-        return {"voter_set": self.voter_set.to_wire(), "ledgers": dict(self._plain_ledgers.of(votes))}
+        self._saved = self._saved.updated({name: _plain_ledger(each) for name, each in self._unsaved.items()})
+        self._unsaved = {}
+        return {"voter_set": self.voter_set.to_wire(), "ledgers": self._saved}
 
     def restore(self, state: Mapping[str, Plain]) -> None:
         """Restores the result of `durable_state`.
@@ -203,12 +208,12 @@ class Acceptor:
         if not isinstance(ledgers, Mapping):
             raise MessageError("the voter's ledgers are missing")
 
-        self.ledgers = {}
+        self.forget_all()
         for name, item in ledgers.items():
             if not isinstance(item, list | tuple) or len(item) != 3:
                 raise MessageError(f"the voter's ledger of register {name!r} is damaged")
             promised, ballot, value = item
-            self.ledgers[name] = Ledger(
+            self.ledgers[name] = self._unsaved[name] = Ledger(
                 Ballot.from_wire(promised),
                 None if ballot is None else Ballot.from_wire(ballot),
                 None if value is None else Value.from_wire(value),

@@ -56,7 +56,7 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 
 from gossip.acceptor import Acceptor, MayChange, always
-from gossip.derived import Derived
+from gossip.chunked_table import ChunkedTable
 from gossip.messages import RegisterNews, encode_news
 from gossip.proposal import (
     BALLOTS_RESERVED,
@@ -184,7 +184,8 @@ class Registers:
         self._voter_change: VoterChange | None = None
         self._actions: list[Action] = []
         self._to_self: deque[Message] = deque()
-        self._plain_values: Derived[Value, Plain] = Derived(lambda _register, value: value.to_wire())
+        self._saved_values: ChunkedTable[Plain] = ChunkedTable()  # `decided` at the last `durable_state`
+        self._unsaved_values = dict(self.decided)  # what we have learned since then
 
     # -- the public interface
 
@@ -348,9 +349,9 @@ class Registers:
         self._voter_change = None
         self._unconfirmed.clear()
         self._read_ms.clear()
-        self.acceptor.ledgers.clear()
+        self.acceptor.forget_all()
         self.acceptor.voter_set = voter_set
-        self.decided = {VOTERS: voter_set.as_value()}
+        self._replace_decided({})
 
         for register in sorted(decided):
             self._learn(register, decided[register])
@@ -366,11 +367,14 @@ class Registers:
 
     def durable_state(self) -> dict[str, Plain]:
         """Plain data for the state file; `restore` takes it back."""
+        learned = {register: value.to_wire() for register, value in self._unsaved_values.items()}
+        self._saved_values = self._saved_values.updated(learned)
+        self._unsaved_values = {}
         return {
             "acceptor": self.acceptor.durable_state(),
             "counter_reserved": self._counter_reserved,
             "serial": self.serial,
-            "decided": dict(self._plain_values.of(self.decided)),
+            "decided": self._saved_values,
         }
 
     def restore(self, state: Mapping[str, Plain]) -> None:
@@ -393,8 +397,12 @@ class Registers:
         self.acceptor.restore(acceptor)
         # The previous run may have sent any ballot up to the reservation.
         self._counter = self._counter_reserved = reserved
-        self.decided = {register: Value.from_wire(item) for register, item in decided.items()}
-        self.decided[VOTERS] = self.acceptor.voter_set.as_value()
+        self._replace_decided({register: Value.from_wire(item) for register, item in decided.items()})
+
+    def _replace_decided(self, values: Mapping[str, Value]) -> None:
+        self.decided = {**values, VOTERS: self.voter_set.as_value()}
+        self._saved_values = ChunkedTable()
+        self._unsaved_values = dict(self.decided)
 
     # -- rounds
 
@@ -878,12 +886,12 @@ class Registers:
 
         known = self.decided.get(register)
         if known is None or value.version > known.version:
-            self.decided[register] = value
+            self.decided[register] = self._unsaved_values[register] = value
             self._actions.append(Learned(register, value, ours))
 
     def _note_voter_set(self, *, ours: bool = False) -> None:
         value = self.voter_set.as_value()
-        self.decided[VOTERS] = value
+        self.decided[VOTERS] = self._unsaved_values[VOTERS] = value
         self._actions.append(Learned(VOTERS, value, ours))
 
     def _send(self, to: str, message: Message) -> None:

@@ -29,7 +29,7 @@ import errno
 import fcntl
 import os
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Protocol
@@ -38,7 +38,7 @@ import msgpack  # type: ignore[import-untyped]
 import xxhash
 
 from foundation.durable_files import replace_file
-from gossip.derived import Derived
+from gossip.chunked_table import ChunkedTable
 from gossip.votes import Plain
 
 STATE_FILE: Final = "grapevine-state.msgpack"
@@ -47,10 +47,6 @@ MAGIC: Final = b"GRAPEVIN"
 FORMAT_VERSION: Final = 1
 BODY_BYTES_MAX: Final = 64 * 1024 * 1024  # 1,000 members and 500 shards need about one hundredth
 
-_TABLES: Final = (
-    ("registers", "decided"),
-    ("registers", "acceptor", "ledgers"),
-)  # an entry for each register
 _PACKER_BYTES: Final = 1024  # a buffer grows as needed, and msgpack's default is large
 _HEADER: Final = struct.Struct("<8sII")
 _CHECKSUM: Final = struct.Struct("<Q")
@@ -173,31 +169,42 @@ class StateDirectory:
 
 
 class StatePacker:
-    """Packs one member's states as msgpack does, and keeps the bytes of each register until it changes."""
+    """Packs one member's states as msgpack does, and keeps the bytes of each chunk until it changes."""
 
     def __init__(self) -> None:
-        self._tables = {path: Derived(_packed_entry) for path in _TABLES}
+        self._chunks: dict[tuple[tuple[str, ...], int], tuple[Mapping[str, Plain], bytes]] = {}
 
     def pack(self, item: Plain, path: tuple[str, ...] = ()) -> bytes:
-        if not isinstance(item, dict) or not any(table[: len(path)] == path for table in _TABLES):
-            return _packed(item)
-
-        entries: Iterable[bytes]
-        if path in self._tables:
-            entries = self._tables[path].of(item).values()
+        """`path`: the names that lead to this part of the state."""
+        if isinstance(item, ChunkedTable):
+            pieces = [self._pack_chunk(chunk, (path, at)) for at, chunk in enumerate(item.chunks) if chunk]
+        elif isinstance(item, dict):
+            pieces = [_packed(name) + self.pack(each, (*path, name)) for name, each in item.items()]
         else:
-            entries = (_packed(name) + self.pack(each, (*path, name)) for name, each in item.items())
-        head: bytes = msgpack.Packer(buf_size=_PACKER_BYTES).pack_map_header(len(item))
-        return head + b"".join(entries)
+            return _packed(item)
+        return b"".join([_map_header(len(item)), *pieces])
+
+    def _pack_chunk(self, chunk: Mapping[str, Plain], place: tuple[tuple[str, ...], int]) -> bytes:
+        last = self._chunks.get(place)
+        if last is None or last[0] is not chunk:
+            last = self._chunks[place] = chunk, _packed(chunk).removeprefix(_map_header(len(chunk)))
+        return last[1]
 
 
 def _packed(item: Plain) -> bytes:
-    packed: bytes = msgpack.packb(item, use_bin_type=True, buf_size=_PACKER_BYTES)
+    packed: bytes = msgpack.packb(item, use_bin_type=True, default=_as_dict, buf_size=_PACKER_BYTES)
     return packed
 
 
-def _packed_entry(name: str, item: Plain) -> bytes:
-    return _packed(name) + _packed(item)
+def _as_dict(item: object) -> dict[str, Plain]:
+    if not isinstance(item, ChunkedTable):
+        raise TypeError(f"a state cannot hold {type(item).__name__}")
+    return {name: entry for chunk in item.chunks for name, entry in chunk.items()}
+
+
+def _map_header(count: int) -> bytes:
+    header: bytes = msgpack.Packer(buf_size=_PACKER_BYTES).pack_map_header(count)
+    return header
 
 
 def encode_state(state: Mapping[str, Plain], packer: StatePacker | None = None) -> bytes:

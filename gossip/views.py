@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import cast
 
-from gossip.derived import changed_names
+from gossip.chunked_table import changed_names
 from gossip.detector import Detector
 from gossip.follow_setting import FOLLOW_REGISTER, FollowSetting
 from gossip.members import Member, MemberStatus

@@ -29,7 +29,7 @@ from urllib.parse import quote, unquote
 import trio
 
 from client.login import MEMBER_USER, WAY_BACK_PREFIX, acting_as
-from gossip.derived import changed_names
+from gossip.chunked_table import changed_names
 from gossip.proposal import VALUE_BYTES_MAX
 from gossip.register import ChangeRefused, NoMajority
 from gossip.topology import USER_PREFIX

@@ -111,7 +111,7 @@ class World:
                 self.stop(member)
                 return
             if isinstance(action, PersistVotes):
-                self.disks[member] = msgpack.packb(self.up[member].durable_state())
+                self.disks[member] = msgpack.packb(self.up[member].durable_state(), default=dict)
             elif isinstance(action, SendVote):
                 self.post(member, action)
             elif isinstance(action, Learned):
