@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 SERVERS: Final = ("node", "router", "pod")
 LEAN_COMMANDS: Final = ("up", "node", "router", "restart", "down")  # they share a container with the data
-LAZY_PACKAGES: Final = ("client.", "deploy.", "gossip.", "node.", "router.")
+LAZY_PACKAGES: Final = ("client.", "deploy.", "foundation.", "gossip.", "node.", "router.")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
