@@ -233,7 +233,6 @@ class Service(Membership):
         """Whether our cluster is still being formed by members that started together.
 
         Until a slot is assigned, each of them may switch clusters as if it were alone, so all end up in one.
-
         """
         self._removal: Removed | None = None
         self._to_go = trio.Event()  # set with `_removal`
@@ -419,7 +418,6 @@ class Service(Membership):
             NoMajority, ChangeRefused: it is a voter and the voter set cannot be changed, or it is alive and
                 refuses. It then remains a member.
         """
-
         # The vote goes first, because the member may be the only voter.
         deadline_ms = self.now_ms() + 2 * self.config.propose_timeout_ms
         while (voters := voters_without(member_id, self.topology)) is not None:
