@@ -12,6 +12,7 @@ from tests.nightly.steps import (
     LAST_RELEASE,
     ON_REQUEST,
     ROOT,
+    SUITES,
     Command,
     Part,
     Pytest,
@@ -38,7 +39,7 @@ _MACHINES = ("deploy/machines", "deploy/apply", "deploy/*.service")
 _IMAGE = ("deploy/Containerfile", "deploy/entrypoint.sh", "deploy/packaging/image.sh", ".dockerignore")
 _PODS = ("deploy/kubernetes", "deploy/helm", "manage/kubernetes", *_IMAGE)
 _PACKAGE = ("deploy/packaging", "MANIFEST.in", "grapevine.py", "pytest_grapevine.py", "pyproject.toml")
-_BUILD = ("engine_build", "setup.py", "constraints.txt", "Makefile", "deploy/prepare.sh", *_PACKAGE)
+_BUILD = ("engine_build", "setup.py", "constraints.txt", "Makefile", SUITES, "deploy/prepare.sh", *_PACKAGE)
 _CLUSTER = ("node", "router", "gossip", "foundation", "client", "deploy/commands", *_OPERATING)
 
 # pytest finds these files only by their names.

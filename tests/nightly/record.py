@@ -6,7 +6,7 @@ import subprocess
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from tests.nightly.steps import Part, Step
+from tests.nightly.steps import SUITES, Part, Step
 
 RELEASES_MAX = 3  # a pass lasts so many releases, because a step also runs code outside its folders
 _PRODUCT = (":!tests", ":!docs", ":!*.md", ":!.github", ":!.ci")
@@ -113,7 +113,8 @@ class Record:
         return ""
 
     def _code(self, step: Step) -> str:
-        return self._digest(step.folders or _PRODUCT) + self._digest(step.reads)
+        reads = step.reads if step.folders else (*step.reads, SUITES)
+        return self._digest(step.folders or _PRODUCT) + self._digest(reads)
 
     def _release(self) -> int:
         files = [self._root / "CHANGELOG.md", *self._root.glob("changelogs/*.md")]

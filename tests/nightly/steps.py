@@ -21,6 +21,7 @@ SEARCH_MIN_S = 60  # for a step with a time limit, if the earlier steps have use
 HUNG_S = 3600  # three times what a part should take
 FAILED_SEEDS = "tests/nightly/failed_seeds.txt"
 ALL_TESTS = ("tests",)
+SUITES = "tests/suites.mk"  # a part of the Makefile, so its change counts like one of the product
 
 LAST_RELEASE = (ROOT / "tests/last_release.txt").read_text().split()[0]
 # A test with one of these markers runs only if -m names it.

@@ -177,6 +177,15 @@ async def test_a_step_is_due_when_what_it_follows_has_changed(checkout, logs):
     assert record.why_due(Command("core", "true again")) == "its command changed"
 
 
+async def test_a_changed_recipe_of_a_suite_makes_the_core_due(checkout, logs):
+    step = Command("core", "true")
+    await run_steps(logs, step, record=Record(logs, checkout))
+    assert Record(logs, checkout).why_due(step) == ""
+
+    (checkout / "tests/suites.mk").write_text(".suite-jitter:")
+    assert Record(logs, checkout).why_due(step) == "the product changed"
+
+
 def test_the_files_that_steps_follow_exist():
     assert all(
         any(ROOT.glob(path)) for step in steps_of(release_parts()) for path in step.reads + step.folders
