@@ -9,7 +9,7 @@ before a member counts as dead, and with 1 s.
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
@@ -26,7 +26,9 @@ from client.connection import WriteOutcome
 from client.topology import Address
 from deploy.local.record import read_record
 
-IDLE_S: Final = 30.0
+ROUNDS: Final = 5
+FAST_REDIS: Final = "redis, node timeout 1 s"
+IDLE_S: Final = 15.0
 SETTLE_S: Final = 3.0  # the last words of its forming
 SEED: Final = 20
 # A writer notices that a frozen server is silent after so long, twice when it then asks that one for the map:
@@ -123,21 +125,21 @@ def ours(port: int, quick: bool) -> Iterator[Outage]:
         plan = Plan(
             Address("127.0.0.1", port),
             fault,
-            rounds=1 if quick else 10,
+            rounds=1 if quick else ROUNDS,
             seed=SEED,
             op_timeout_ms=OP_TIMEOUT_MS,
         )
         yield hurt("grapevine", plan, None)
 
 
-def theirs(quick: bool) -> Iterator[Outage]:
+def theirs(program: str, quick: bool) -> Iterator[Outage]:
     """redis-server's rounds: fewer, as each takes longer; with its own default only the killed primary."""
     for node_timeout_ms, faults, rounds in ((1_000, tuple(Fault), 3), (15_000, (Fault.KILL,), 1)):
         if quick and node_timeout_ms > 1_000:
             continue
         # late enough for the failover to be over before the victim comes back empty (chaos/peers.py)
         restart_ms = node_timeout_ms * 2.0 + 2_000
-        peer = PeerOptions(node_timeout_ms=node_timeout_ms, restart_after_ms=restart_ms)
+        peer = PeerOptions(node_timeout_ms=node_timeout_ms, restart_after_ms=restart_ms, program=program)
         for fault in faults:
             plan = Plan(
                 Address("127.0.0.1", 0),
@@ -160,15 +162,12 @@ def line(each: Outage) -> str:
     )
 
 
-def as_json(up_s: float, members: Sequence[Idle], outages: Sequence[Outage]) -> dict[str, object]:
+def as_json(
+    up_s: float, members: Sequence[Idle], outages: Sequence[Outage], across_machines: Sequence[Outage]
+) -> dict[str, object]:
     return {
         "up_s": up_s,
-        "idle": [
-            {"name": each.name, "cpu_share": each.cpu_share, "wakes_per_s": each.wakes_per_s,
-             "resident_bytes": each.resident_bytes}
-            for each in members
-        ],
-        "outages": [
-            {name: getattr(each, name) for name in Outage.__dataclass_fields__} for each in outages
-        ],
-    }  # fmt: skip
+        "idle": [asdict(each) for each in members],
+        "outages": [asdict(each) for each in outages],
+        "across_machines": [asdict(each) for each in across_machines],
+    }

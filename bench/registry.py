@@ -76,7 +76,9 @@ BENCHMARKS: Final = {
         "one node directly, by its primary endpoint and by the proxy", 110, sections.route_costs
     ),
     "moves": _section("slot migration beside redis-cli --cluster reshard", 80, sections.slot_moves),
-    "outages": _section("idle cost and failover times", 560, sections.outages),
+    "outages": _section(
+        "idle cost, and failover times on one machine and across three", 420, sections.outages
+    ),
     "sentinel": Benchmark(
         "a drop-in beside Redis with Sentinel, through kills and restarts",
         section=sections.beside_sentinel,

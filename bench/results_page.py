@@ -2,7 +2,7 @@
 
 DIR is what `grapevine bench all --out DIR` wrote. Its files are copied to docs/reference/results, without the
 single samples. Without DIR, the page is made again from there. A section that DIR lacks keeps its figures.
-The README's table of CPU time is made with the page. The page ends with the kept text of other benchmarks.
+The README's table of CPU time is made with the page.
 """
 
 import argparse
@@ -16,6 +16,7 @@ from typing import Any, Final
 from bench import (
     cores,
     exchange_tables,
+    failover,
     large_drop_in,
     rate_limits,
     readme_table,
@@ -29,7 +30,6 @@ from bench.neighbour_tables import neighbour_tables
 
 PAGE: Final = Path(__file__).resolve().parent.parent / "docs/reference/results.md"
 KEPT: Final = PAGE.with_suffix("")
-OTHERS: Final = "others.txt"  # Markdown, written by hand: benchmarks that are no section of `bench all`
 README: Final = PAGE.parents[2] / "README.md"
 BEGIN: Final = "<!-- From here on made by python -m bench.results_page -->"
 END: Final = "<!-- End of what bench.results_page makes -->"
@@ -451,26 +451,48 @@ def moves_part(data: Data) -> Part:
     }
 
 
-def outages_part(data: Data) -> Part:
-    idle_share = max(each["cpu_share"] for each in data["idle"])
+def _outage_table(outages: Sequence[Data]) -> list[str]:
     rows = [
         [
-            each["fault"], each["server"], str(each["rounds"]), f"{each['gap_median_ms']:.0f}",
-            f"{each['gap_worst_ms']:.0f}", f"{each['missing']}/{each['acknowledged']:,}",
+            each["fault"], each["server"], str(each["rounds"]),
+            *(f"{each[gap] / 1000:.2f}" for gap in ("gap_median_ms", "gap_worst_ms", "elsewhere_worst_ms")),
+            f"{each['missing']} of {each['acknowledged']:,}",
         ]
-        for each in sorted(data["outages"], key=lambda one: one["fault"])
+        for each in sorted(outages, key=lambda one: one["fault"])
     ]  # fmt: skip
+    gaps = ["median gap, s", "worst, s", "worst at other shards, s"]
+    return table(["fault", "server", "rounds", *gaps, "acknowledged writes lost"], rows)
+
+
+def outages_part(data: Data) -> Part:
+    idle_share = max(each["cpu_share"] for each in data["idle"])
     text = [
-        f"Three shards with a replica each, all on one machine. `grapevine up` took {data['up_s']:.1f} s."
+        f"The clusters have three shards with a replica each. `grapevine up` took {data['up_s']:.1f} s."
         f" An idle member used at most {idle_share:.1%} of a core.",
         "",
-        "Each round [hits one primary](../operate/chaos.md#fault-injection), at 300 writes/s per shard;"
-        " `hand-over` is a planned failover. *Gap* is the longest time without an acknowledged write to"
-        " that shard. Redis's primaries stay down until their failover is over, because an earlier restart"
-        " would lose their data.",
+        "Each round [hits one primary](../operate/chaos.md#fault-injection), while cluster clients send 300"
+        " writes a second to each shard. *Gap* is the longest time without an acknowledged write to that"
+        f" shard. The clients give up on a request after {failover.OP_TIMEOUT_MS:.0f} ms; yours may wait"
+        " longer. Redis's primaries stay down until their failover is over, because an earlier restart would"
+        " lose their data. Its default node timeout is 15 s.",
         "",
-        *table(["fault", "server", "rounds", "median gap ms", "worst", "lost/acknowledged"], rows),
+        "### On one machine",
+        "",
+        "`hand-over` is a planned failover.",
+        "",
+        *_outage_table(data["outages"]),
     ]
+    if across_machines := data["across_machines"]:
+        text += [
+            "### Across machines",
+            "",
+            "Three network namespaces stand in for machines, without any added delay. Each has one primary"
+            " and another shard's replica, and for Grapevine a router. In `lose-machine`, a firewall drops"
+            " all packets to one of them, and then all packets from it. *Quorum* is"
+            " `write-durability quorum` with `write-quorum 1`, so that the remaining copy takes writes.",
+            "",
+            *_outage_table(across_machines),
+        ]
     return text, {}
 
 
@@ -505,7 +527,8 @@ Each section compares Grapevine with its peers in one run, with clients and serv
 [Benchmarking](../internals/benchmarking.md) has the method.
 
 A cell with three values lists Grapevine/Redis/Valkey.
-Runs on two cores are noisy: where a number has no interval, treat differences below 20% as a tie.
+Runs on two cores are noisy: where a time or a rate has no interval, treat differences below 20% as a tie.
+The cost of [every single command](../internals/benchmarking.md#every-command) has a benchmark of its own.
 """
 
 
@@ -552,8 +575,6 @@ def make(kept: Path, page: Path) -> list[str]:
         text += [f"## {heading}", "", _facts(name, data), "", *lines]
         for file, picture in pictures.items():
             (kept / file).write_text(picture)
-    if (kept / OTHERS).exists():
-        text.append((kept / OTHERS).read_text())
     page.write_text("\n".join(text).rstrip("\n") + "\n")
     return missing
 

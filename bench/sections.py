@@ -16,6 +16,7 @@ from bench import (
     eviction,
     exchanges,
     failover,
+    host_failover,
     large_drop_in,
     mass_expiry,
     memcached,
@@ -37,6 +38,7 @@ from bench.harness.servers import Kind, Server, floor_kind, memcached_kind, newe
 from bench.neighbour_tables import neighbour_tables
 from bench.shape_rows import PUBLISHED
 from chaos.launching import ServerFailed
+from chaos.lifecycle import machine
 lazy from bench import sentinel  # the other sections work without redis-py
 
 Figures = dict[str, object]
@@ -302,17 +304,29 @@ def outages(place: Workspace) -> Figures:
         for each in failover.ours(port, place.quick):
             found.append(each)
             say(failover.line(each))
-    if any(kind.name == "redis" for kind in place.kinds):
-        for each in failover.theirs(place.quick):
+
+    redis_program = next((kind.argv(0, directory)[0] for kind in place.kinds if kind.name == "redis"), None)
+    if redis_program is not None:
+        for each in failover.theirs(redis_program, place.quick):
             found.append(each)
             say(failover.line(each))
+
+    say("across machines:")
+    try:
+        machine.check_available()
+    except machine.Unavailable as error:
+        say(f"not measured: {error}")
+        across_machines = []
+    else:
+        across_machines = host_failover.measure(place.directory / "hosts", redis_program, quick=place.quick)
+
     say(f"up: {up_s:.1f} s; while idle:")
     for member in members:
         say(
             f"{member.name:12} {member.cpu_share:.2%} of a core, {member.wakes_per_s:.0f} wake-ups/s,"
             f" {member.resident_bytes / (1 << 20):.0f} MB"
         )
-    return failover.as_json(up_s, members, found)
+    return failover.as_json(up_s, members, found, across_machines)
 
 
 def beside_sentinel(place: Workspace) -> Figures:

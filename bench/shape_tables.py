@@ -55,6 +55,12 @@ def _each(figures: Mapping[str, float], digits: int, scale: float = 1.0) -> str:
     return "/".join(cells) if figures else "-"
 
 
+def _rates(requests_per_s: Mapping[str, float]) -> str:
+    """In thousands, with at least two significant digits."""
+    slowest = min(requests_per_s.values(), default=0)
+    return _each(requests_per_s, 0 if slowest >= 10_000 else 1 if slowest >= 1_000 else 2, 1e-3)
+
+
 def _title(row: Row) -> str:
     return MIXES[row.mix].title + ("" if row.shape == "shard" else f" on {SHAPES[row.shape].title}")
 
@@ -70,7 +76,7 @@ def _table(costs: Costs, versions: Versions, *, shards: bool) -> list[str]:
             cells[f"with {PROGRAM}"] = _ratio(costs.get(replace(row, client=PROGRAM)))
         if OTHER_INSTALLATION in versions:
             cells[f"of {_named(OTHER_INSTALLATION, versions)}"] = _ratio(cost, OTHER_INSTALLATION)
-        cells["thousand/s"] = _each(cost.requests_per_s, 0, 1e-3)
+        cells["thousand/s"] = _rates(cost.requests_per_s)
         if shards:
             cells["hits %"] = _each(cost.hit_ratio, 0, 100)
         if several_versions:
@@ -107,7 +113,8 @@ def page_lines(data: Mapping[str, Any]) -> list[str]:
         "",
         "### A stand-alone node",
         "",
-        "A *full* node evicts by LRU. A *bare* one has no TLS and no files.",
+        "A *full* node evicts by LRU. A *bare* one has no TLS and no files. With an AOF, each write goes to"
+        " another thread and back, so that a stalled disk cannot stop the node.",
         "",
         *_table(costs, versions, shards=False),
         *_tls(costs),

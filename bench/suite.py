@@ -19,11 +19,12 @@ from bench.harness.client import CommandRefused
 from bench.harness.load import PROGRAM, LoadFailed
 from bench.harness.measure import commit, machine
 from bench.harness.result_files import write_figures
-from bench.harness.servers import grapevine_kind, memcached_kind, newest_kinds, redis_kind, valkey_kind
+from bench.harness.servers import memcached_kind, newest_kinds
 from bench.harness.traces import BadTrace
 from bench.registry import DEFAULT_SECTIONS, SECTIONS
 from bench.sections import Workspace, say
 from chaos.launching import ServerFailed
+from chaos.lifecycle.machine import Unavailable
 
 WITHOUT_VALKEY: Final = ("memcached", "timing", "proxies", "routes", "outages")
 
@@ -60,13 +61,13 @@ def main(words: Sequence[str] | None = None) -> int:
         parser.exit(2, f"{parser.prog}: no section {unknown[0]} (choose from {', '.join(SECTIONS)})\n")
     if shutil.which(PROGRAM) is None:
         return _failed(f"{PROGRAM} is not installed (Debian, Ubuntu: apt-get install redis-tools)")
-    redis = redis_kind()
-    if redis is None:
+    ours, *peers = newest_kinds()
+    if all(kind.name != "redis" for kind in peers):
         say(
             "redis-server is not installed, so nothing is compared"
             " (Debian, Ubuntu: apt-get install redis-server)"
         )
-    kinds = [*filter(None, [redis, valkey_kind()]), grapevine_kind()]
+    kinds = [*peers, ours]
     facts = machine()
     versions = ", ".join(f"{kind.name} {kind.version}" for kind in kinds)
     say(
@@ -83,16 +84,14 @@ def main(words: Sequence[str] | None = None) -> int:
             try:
                 figures = benchmark.section(place)
                 used = [kind for kind in kinds if kind.name != "valkey" or chosen not in WITHOUT_VALKEY]
-                if chosen in ("eviction", "shapes"):
-                    used = newest_kinds()
                 if chosen == "rate_limits":
-                    used = [grapevine_kind()]
+                    used = [ours]
                 if chosen in ("exchanges", "cores", "sentinel", "large"):
                     used = exchanges.compared_kinds()
                 if chosen in ("peers", "memcached"):
                     used += filter(None, [memcached_kind()])
                 write_figures(options.out / f"{chosen}.json", {"quick": options.quick, **figures}, used)
-            except (LoadFailed, ServerFailed, CommandRefused, BadTrace) as error:
+            except (LoadFailed, ServerFailed, CommandRefused, BadTrace, Unavailable) as error:
                 status = _failed(f"{chosen}: {error}")
             except OSError as error:
                 status = _failed(f"{chosen}: {error.filename or options.out}: {error.strerror}")

@@ -38,12 +38,14 @@ class PeerOptions:
 
     node_timeout_ms: cluster-node-timeout; 15000 is the server's default.
     restart_after_ms: None: a dead process stays dead.
+    program: a name on PATH, or a path.
     """
 
     shards: int = 3
     replicas: int = 1
     node_timeout_ms: int = 15_000
     restart_after_ms: float | None = None
+    program: str = "redis-server"
 
     def __post_init__(self) -> None:
         if not 3 <= self.shards <= 20:
@@ -60,10 +62,11 @@ async def redis_cluster(directory: Path, options: PeerOptions) -> AsyncGenerator
         PeerMissing: no redis-server on PATH, or one does not start.
         NotWhole: the cluster does not form in time.
     """
-    program = shutil.which("redis-server")
+    program = shutil.which(options.program)
     if program is None:
         raise PeerMissing(
-            "redis-server is not on PATH; install it to measure it (Debian: apt-get install redis-server)"
+            f"{options.program} is not on PATH; install it to measure it"
+            " (Debian: apt-get install redis-server)"
         )
     addresses = [Address("127.0.0.1", port) for port in free_ports(options.shards * (1 + options.replicas))]
     async with trio.open_nursery() as nursery:

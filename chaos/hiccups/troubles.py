@@ -214,7 +214,7 @@ def _share(percent: int) -> str:
 
 
 # A shard has two copies here, so the one that is left must be allowed to write.
-_QUORUM: Final = {"write-quorum": "1", "write-durability": "quorum"}
+QUORUM: Final = {"write-quorum": "1", "write-durability": "quorum"}
 
 _stall: Final = partial(Trouble, severity=Severity.STALL)
 _long: Final = partial(Trouble, severity=Severity.LONG)
@@ -248,7 +248,7 @@ _SHORT: Final = {
 _OUTAGES: Final = {
     "kill": _outage("a primary is killed", _killed),
     "silence": _outage("a machine goes silent", _silent),
-    "silence-quorum": _outage("a machine goes silent, with `quorum`", _silent, settings=_QUORUM),
+    "silence-quorum": _outage("a machine goes silent, with `quorum`", _silent, settings=QUORUM),
     "long-cut": _outage("a machine stays cut off", _cut_off(VICTIM)),
 }
 _LONG: Final = {

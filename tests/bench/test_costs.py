@@ -117,6 +117,12 @@ def test_the_tables_show_losses_and_what_is_not_known():
     assert "| 3.0 us; no JSON in this build of Redis |" in "".join(lines)
 
 
+def test_a_low_rate_keeps_two_digits():
+    rates = {"grapevine": 412, "redis": 388, "valkey": 1_020}
+    cost = Cost("tls/connect/one", "", {"grapevine": [1], "redis": [1]}, rates)
+    assert "| 0.41/0.39/1.02 |" in "".join(shape_tables.page_lines({"costs": [asdict(cost)], "versions": {}}))
+
+
 def test_a_row_keeps_its_version_when_another_is_measured_again(tmp_path):
     path, ours = tmp_path / "shapes.json", grapevine_kind()
     old, new = (Cost(f"shard/{mix}/fifty", "", {"grapevine": [1], "redis": [2]}) for mix in ("set", "get"))

@@ -82,13 +82,14 @@ def test_outages_are_shown_fault_by_fault() -> None:
         for server in ("grapevine", "redis, node timeout 1 s")
         for fault in ("kill-primary", "freeze-primary")
     ]
-    lines, pictures = results_page.outages_part(failover.as_json(1.85, members, found))
+    lines, pictures = results_page.outages_part(failover.as_json(1.85, members, found, found[:1]))
     assert pictures == {}
     assert "took 1.9 s" in lines[0]
     assert "0.5% of a core" in lines[0]
     rows = [line for line in lines if "-primary" in line]
-    assert rows[0] == "| freeze-primary | grapevine | 20 | 66 | 167 | 0/61,073 |"
-    assert [row.split(" | ")[1] for row in rows] == ["grapevine", "redis, node timeout 1 s"] * 2
+    assert rows[0] == "| freeze-primary | grapevine | 20 | 0.07 | 0.17 | 0.04 | 0 of 61,073 |"
+    assert [row.split(" | ")[1] for row in rows[:4]] == ["grapevine", "redis, node timeout 1 s"] * 2
+    assert lines.index("### Across machines") < lines.index(rows[4], lines.index(rows[3]))
 
 
 def test_moves_are_shown_and_plotted() -> None:
