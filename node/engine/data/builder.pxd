@@ -39,6 +39,10 @@ cdef class Builder:
     # For several elements at once. add_numbers returns how many it has added: it stops at a duplicate.
     cdef Py_ssize_t add_numbers(self, const int64_t *members, Py_ssize_t count) except -1
     cdef int add_items(self, const Item *items, Py_ssize_t count) except -1  # as item_of gives them
+    # Adds the first members of a small hash, set or sorted set, as far as that is simple, and returns how many. Their items are
+    # those of the run. Each field or scored member has two.
+    cdef Py_ssize_t add_to_run(self, const Item *items, Py_ssize_t count) except -1
+    cdef Py_ssize_t run_room(self) noexcept  # the most that it might take
     # Stores the collection under this key, replacing any old value. Returns 0 if the collection is empty.
     cdef bint finish(self, int database, Key *key, int64_t expire_ms) except -1
     cdef int drop(self) noexcept
@@ -49,4 +53,5 @@ cdef class Builder:
     cdef int _grow_up(self) except -1
     cdef Py_ssize_t _add_ascending(self, const int64_t *members, Py_ssize_t count) except -1
     cdef bint _add_to_set(self, Span member, const Item *item) except -1
+    cdef Py_ssize_t _fitting_count(self, const Item *items, Py_ssize_t count) noexcept
     cdef bint _follows_last_pair(self, Span member, double score) noexcept

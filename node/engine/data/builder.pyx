@@ -5,10 +5,10 @@ has the same encoding as a written one.
 """
 
 cimport cython
-from libc.math cimport signbit
+from libc.math cimport INFINITY, signbit
 from libc.stdint cimport uint8_t
 
-from node.engine.memory.buf cimport buf_append, buf_free
+from node.engine.memory.buf cimport buf_append, buf_free, buf_reserve
 from node.engine.memory.checkpoints cimport ITEM_WORK, LOOKUP_WORK, checkpoint_quietly
 from node.engine.memory.entry cimport (
     ENCODING_FIELD,
@@ -19,6 +19,7 @@ from node.engine.memory.entry cimport (
     TYPE_LIST,
     TYPE_SET,
     TYPE_STREAM,
+    TYPE_ZSET,
 )
 from node.engine.structures.chunks cimport list_fill
 from node.engine.structures.large cimport object_count, object_free_some
@@ -26,15 +27,19 @@ from node.engine.data.lists cimport list_making, list_making_add, list_making_dr
 from node.engine.structures.members cimport Members, members_count, members_new, members_put, members_reserve
 from node.engine.memory.run cimport (
     RUN_INTEGER,
+    RUN_TEXT,
     Item,
+    item_bytes,
     item_of,
     item_of_double,
     item_of_int64,
     item_text,
+    item_write,
     run_append,
+    run_count,
     run_next,
 )
-from node.engine.structures.run_index cimport index_clear, index_repeats
+from node.engine.structures.run_index cimport index_clear, index_first_repeat, index_repeats
 from node.engine.data.sets cimport set_store_numbers
 from node.engine.memory.span cimport span_of
 from node.engine.structures.stream cimport Stream, stream_new, stream_shrink
@@ -50,7 +55,12 @@ from node.engine.structures.zset cimport (
 
 cdef enum:
     FREED_AT_ONCE_MAX = 100000  # elements: a few milliseconds
+    NUMBER_BYTES_MAX = 20  # as text
     RESERVED_MAX = 1 << 16  # members: their table takes under a millisecond
+
+
+cdef inline double _score_in(const Item *item) noexcept:
+    return <double> item.integer if item.kind == RUN_INTEGER else item.real
 
 
 @cython.final
@@ -97,9 +107,11 @@ cdef class Builder:
     # Adds a name to the run, and its value or score unless that is NULL. False: the run has the name already.
     cdef bint _append(self, const Item *name, const Item *value) except -1:
         cdef Py_ssize_t offset = self.run.used_bytes
-        run_append(&self.run, name)
+        buf_reserve(&self.run, item_bytes(name) + (0 if value == NULL else item_bytes(value)))
+        cdef uint8_t *end = item_write(self.run.data + offset, name)
         if value != NULL:
-            run_append(&self.run, value)
+            end = item_write(end, value)
+        self.run.used_bytes = end - self.run.data
 
         if index_repeats(
             &self.names, &self.keyspace.store.hash_key, span_of(self.run.data, self.run.used_bytes), offset, 1 + (value != NULL)
@@ -286,6 +298,64 @@ cdef class Builder:
             zset_add(&self.keyspace.store, <Zset *> self.object, member, score)
         self.count += 1
         return True
+
+    cdef Py_ssize_t run_room(self) noexcept:
+        cdef int64_t limit = 0
+        if self.type == TYPE_HASH:
+            limit = self.keyspace.limits.hash_run_fields
+        elif self.type == TYPE_ZSET:
+            limit = self.keyspace.limits.zset_run_members
+        elif self.type == TYPE_SET and self.has_text:
+            limit = self.keyspace.limits.set_run_members
+        return limit - self.count if self.object == NULL and self._stays_within(limit) else 0
+
+    # How many of the first members are short enough for the run, and have rising scores.
+    cdef Py_ssize_t _fitting_count(self, const Item *items, Py_ssize_t count) noexcept:
+        cdef Py_ssize_t index, step = 1 if self.type == TYPE_SET else 2
+        cdef int64_t bytes_max = self.keyspace.limits.set_run_value_bytes
+        cdef double score, highest = self.highest_score if self.count > 0 else -INFINITY
+        if self.type != TYPE_SET:
+            bytes_max = self.keyspace.limits.hash_run_value_bytes if self.type == TYPE_HASH else self.keyspace.limits.zset_run_value_bytes
+        if bytes_max < NUMBER_BYTES_MAX:
+            return 0
+
+        for index in range(count * step):
+            if items[index].kind == RUN_TEXT and items[index].text.len_bytes > bytes_max:
+                count = index // step
+                break
+        for index in range(count if self.type == TYPE_ZSET else 0):
+            score = _score_in(&items[2 * index + 1])
+            if not score > highest or (score == 0 and signbit(score)):
+                return index
+            highest = score
+        return count
+
+    cdef Py_ssize_t add_to_run(self, const Item *items, Py_ssize_t count) except -1:
+        cdef int step = 1 if self.type == TYPE_SET else 2
+        cdef Py_ssize_t index, need_bytes = 0, offset = self.run.used_bytes
+        count = self._fitting_count(items, min(count, self.run_room()))
+        if count == 0:
+            return 0
+
+        for index in range(count * step):
+            need_bytes += item_bytes(&items[index])
+        buf_reserve(&self.run, need_bytes)
+        cdef uint8_t *at = self.run.data + offset
+        for index in range(count * step):
+            at = item_write(at, &items[index])
+
+        # The run ends before a repeated name.
+        self.run.used_bytes = index_first_repeat(
+            &self.names, &self.keyspace.store.hash_key, span_of(self.run.data, offset + need_bytes), step
+        )
+        if self.run.used_bytes < offset + need_bytes:
+            count = run_count(span_of(self.run.data + offset, self.run.used_bytes - offset)) // step
+
+        if self.type == TYPE_ZSET and count > 0:
+            self.highest_score = _score_in(&items[2 * count - 1])
+            self.last_pair_offset = self.run.used_bytes - item_bytes(&items[2 * count - 2]) - item_bytes(&items[2 * count - 1])
+        self.count += count
+        return count
 
     cdef bint finish(self, int database, Key *key, int64_t expire_ms) except -1:
         cdef Object *value = self.object

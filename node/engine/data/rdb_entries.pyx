@@ -177,6 +177,9 @@ cdef class EntryCopier(Decoder):
     cdef int _add_numbers(self, const int64_t *members, Py_ssize_t count) except -1:
         return 0
 
+    cdef Py_ssize_t _add_to_run(self, const Item *items, Py_ssize_t count) except -1:
+        return count
+
     cdef int _add_score(self, Span member, double score) except -1:
         return 0
 

@@ -104,10 +104,11 @@ cdef class ValueReader:
     cdef bint _raw_id(self, StreamId *id) noexcept
     cdef bint _id(self, StreamId *id) except -1
     cdef int _blob(self, Span blob) except -1
-    # Every element of a list, set, hash or sorted set goes through one of these four. A subclass may drop them.
+    # Every element of a list, set, hash or sorted set goes through one of these five. A subclass may drop them.
     cdef int _add(self, Span name, Span value) except -1
     cdef int _add_items(self, const Item *items, Py_ssize_t count) except -1
     cdef int _add_numbers(self, const int64_t *members, Py_ssize_t count) except -1
+    cdef Py_ssize_t _add_to_run(self, const Item *items, Py_ssize_t count) except -1  # as Builder.add_to_run
     cdef int _add_score(self, Span member, double score) except -1
     cdef double _score_of(self, Span text) except? -1
     cdef bint _fixed(self, Py_ssize_t want_bytes, const uint8_t **at) noexcept

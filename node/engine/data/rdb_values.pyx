@@ -57,7 +57,7 @@ from node.engine.structures.packed cimport (
     packed_open,
 )
 from node.engine.data.rdb_stream cimport read_raw_id, read_stream_node
-from node.engine.memory.run cimport RUN_INTEGER, RUN_TEXT, item_of, item_text
+from node.engine.memory.run cimport RUN_INTEGER, RUN_TEXT, item_of, item_of_double, item_text
 from node.engine.memory.span cimport int64_to_bytes, span_bytes, span_of
 from node.engine.structures.released cimport next_position, released_name
 from node.engine.structures.stream cimport stream_edge
@@ -128,6 +128,7 @@ cdef enum:
 cdef enum:
     PIECE_BYTES_MAX = 512  # of a piece that has several short elements
     BATCH_ITEMS = 64
+    BATCH_MEMBERS_MIN = 6  # for fewer, the builder finds repeats without a table
     BATCH_NUMBERS = 512
 
 cdef uint64_t STRING_BYTES_MAX = 0xFFFFFF00ULL  # what an entry can hold. proto-max-bulk-len may be raised, and limits no stream node
@@ -264,14 +265,10 @@ cdef inline bint _short_item(ValueReader reader, Item *item) noexcept:
 # Takes the next elements of a plain collection as one piece, while they are short. False: there was none.
 cdef bint _add_short_elements(ValueReader reader) except -1:
     cdef const uint8_t *begin = reader._cursor
-    cdef const uint8_t *taken = begin
     if reader._kind == KIND_LIST:
         _add_short_items(reader)
     elif reader._kind == KIND_SET or reader._kind == KIND_HASH or reader._kind == KIND_ZSET:
-        while reader._left > 0 and taken - begin < PIECE_BYTES_MAX and _add_short_member(reader):
-            reader._left -= 1
-            taken = reader._cursor
-        reader._cursor = taken
+        _add_short_members(reader)
 
     if reader._cursor != begin and reader._left == 0:
         reader._piece = PIECE_NONE
@@ -281,13 +278,75 @@ cdef bint _add_short_elements(ValueReader reader) except -1:
 cdef inline int _add_short_items(ValueReader reader) except -1:
     cdef Item items[BATCH_ITEMS]
     cdef Py_ssize_t count = 0, most = <Py_ssize_t> min(reader._left, <uint64_t> BATCH_ITEMS)
-    while count < most and _short_item(reader, &items[count]):
-        if items[count].kind == RUN_TEXT:
-            items[count] = item_of(items[count].text)
+    while count < most and _run_item(reader, &items[count]):
         count += 1
 
     reader._left -= count
     return reader._add_items(items, count)
+
+
+cdef inline int _add_short_members(ValueReader reader) except -1:
+    cdef const uint8_t *begin = reader._cursor
+    cdef const uint8_t *taken = begin
+    cdef bint tries_batch = reader._left >= BATCH_MEMBERS_MIN
+    while reader._left > 0 and taken - begin < PIECE_BYTES_MAX:
+        if tries_batch and reader._builder.run_room() > 0:
+            tries_batch = _add_member_batch(reader)
+        elif _add_short_member(reader):
+            reader._left -= 1
+        else:
+            break
+        taken = reader._cursor
+
+    reader._cursor = taken
+    return 0
+
+
+# Offers the builder the next members at once. Those that it does not take stay unread. Returns whether it took a full batch.
+cdef bint _add_member_batch(ValueReader reader) except -1:
+    cdef Item items[2 * BATCH_ITEMS]
+    cdef const uint8_t *ends[BATCH_ITEMS + 1]
+    cdef Py_ssize_t count = 0, most = <Py_ssize_t> min(reader._left, <uint64_t> BATCH_ITEMS)
+    cdef Py_ssize_t step = 1 if reader._kind == KIND_SET else 2
+    ends[0] = reader._cursor
+    while count < most and _run_items(reader, &items[count * step]):
+        count += 1
+        ends[count] = reader._cursor
+
+    count = reader._add_to_run(items, count)
+    reader._cursor = ends[count]
+    reader._left -= count
+    return count == BATCH_ITEMS
+
+
+# Reads a short member as the one or two items that it has in a run. False: there is none, and the cursor may have moved.
+cdef inline bint _run_items(ValueReader reader, Item *items) noexcept:
+    cdef double score
+    if not _run_item(reader, items):
+        return False
+    if reader._kind != KIND_ZSET:
+        return reader._kind == KIND_SET or _run_item(reader, items + 1)
+
+    if not _short_score(reader, &score):
+        return False
+    items[1] = item_of_double(score)
+    return True
+
+
+cdef inline bint _run_item(ValueReader reader, Item *item) noexcept:
+    if not _short_item(reader, item):
+        return False
+    if item.kind == RUN_TEXT:
+        item[0] = item_of(item.text)
+    return True
+
+
+cdef inline bint _short_score(ValueReader reader, double *score) noexcept:
+    if reader._end - reader._cursor < 8:
+        return False
+    memcpy(score, reader._cursor, 8)
+    reader._cursor += 8
+    return True
 
 
 # False: no whole short member is next, and the cursor may have moved.
@@ -306,10 +365,8 @@ cdef inline bint _add_short_member(ValueReader reader) except -1:
             return False
         reader._add(item_text(&name, digits), item_text(&value, value_digits))
     else:
-        if reader._end - reader._cursor < 8:
+        if not _short_score(reader, &score):
             return False
-        memcpy(&score, reader._cursor, 8)
-        reader._cursor += 8
         reader._add_score(item_text(&name, digits), score)
     return True
 
@@ -940,6 +997,9 @@ cdef class ValueReader:
         if added < count:
             raise self._damage(f"{members[added]} is twice in a set")
         return 0
+
+    cdef Py_ssize_t _add_to_run(self, const Item *items, Py_ssize_t count) except -1:
+        return self._builder.add_to_run(items, count)
 
     cdef int _add_score(self, Span member, double score) except -1:
         if score != score:

@@ -17,6 +17,8 @@ cdef struct RunIndex:
     Py_ssize_t covered_bytes  # the names before this offset have slots
 
 # Whether the name at `offset`, which is the run's last, also stands before. If so, the caller must cut it off again.
-# A name and what belongs to it are `step` elements. The run may move between two calls, but may only grow at its end.
+# A name and what belongs to it are `step` elements, 1 or 2. The run may move between two calls, but may only grow at its end.
 cdef bint index_repeats(RunIndex *index, const HashKey *key, Span run, Py_ssize_t offset, int step) except -1
+# The same for all names that nobody has asked about. Returns the offset of the first that repeats, or else the run's length.
+cdef Py_ssize_t index_first_repeat(RunIndex *index, const HashKey *key, Span run, int step) except -1
 cdef void index_clear(RunIndex *index) noexcept nogil

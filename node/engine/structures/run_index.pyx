@@ -29,13 +29,18 @@ cdef inline Span _element_at(Span run, Py_ssize_t offset) noexcept nogil:
 
 cdef inline uint32_t _hash(const HashKey *key, Span name, size_t slot_count) noexcept nogil:
     cdef uint64_t mixed = 0, word = 0
+    cdef uint32_t front, back
     cdef Py_ssize_t at = 0
     if slot_count > QUICK_SLOTS_MAX or name.len_bytes > QUICK_BYTES_MAX:
         return <uint32_t> hash_span(key, name)
 
-    if name.len_bytes < 8:
-        for at in range(name.len_bytes):
-            word = word << 8 | name.at[at]
+    # The pieces may overlap. An element has at least one byte, which tells its length.
+    if name.len_bytes < 4:
+        word = name.at[0] | name.at[name.len_bytes // 2] << 8 | name.at[name.len_bytes - 1] << 16
+    elif name.len_bytes < 8:
+        memcpy(&front, name.at, 4)
+        memcpy(&back, name.at + name.len_bytes - 4, 4)
+        word = <uint64_t> front << 32 | back
     else:
         while at + 8 < name.len_bytes:
             memcpy(&word, name.at + at, 8)
@@ -70,9 +75,8 @@ cdef int _grow(RunIndex *index, const HashKey *key, Span run) except -1:
     return 0
 
 
-# Gives the name at `offset` a slot. False: an equal name has one. Equal texts have equal elements, so bytes are compared.
-cdef inline bint _add(RunIndex *index, const HashKey *key, Span run, Py_ssize_t offset) except -1:
-    cdef Span name = _element_at(run, offset)
+# Gives a name in the run a slot. False: an equal name has one. Equal texts have equal elements, so bytes are compared.
+cdef inline bint _add(RunIndex *index, const HashKey *key, Span run, Span name) except -1:
     if 2 * index.name_count >= index.slot_count:
         _grow(index, key, run)
 
@@ -84,35 +88,36 @@ cdef inline bint _add(RunIndex *index, const HashKey *key, Span run, Py_ssize_t 
         count_run_work(name.len_bytes)
         at = (at + 1) & (index.slot_count - 1)
 
-    index.slots[at] = IndexSlot(hash, <uint32_t> offset + 1)
+    index.slots[at] = IndexSlot(hash, <uint32_t> (name.at - run.at) + 1)
     index.name_count += 1
     return True
 
 
 cdef bint index_repeats(RunIndex *index, const HashKey *key, Span run, Py_ssize_t offset, int step) except -1:
-    cdef const uint8_t *at = run.at + index.covered_bytes
     cdef Py_ssize_t found
     cdef Item name
-    cdef int _element
     if index.scan_count < SCANS_MAX:
         index.scan_count += 1
         run_next(run.at + offset, run.at + run.len_bytes, &name)
         return run_find(span_of(run.at, offset), &name, 0, step, &found) != NULL
-    if offset >= 0xFFFFFFFFLL:
+    return index_first_repeat(index, key, run, step) < run.len_bytes
+
+
+cdef Py_ssize_t index_first_repeat(RunIndex *index, const HashKey *key, Span run, int step) except -1:
+    cdef const uint8_t *at = run.at + index.covered_bytes
+    cdef Span name
+    if run.len_bytes >= 0xFFFFFFFFLL:
         raise OverflowError(f"a run of {run.len_bytes} bytes: 4 GiB is the limit")
+    index.scan_count = SCANS_MAX
+    count_run_work(run.len_bytes - index.covered_bytes)
 
-    # The names that nobody has asked about yet.
-    count_run_work(offset - index.covered_bytes)
-    while at < run.at + offset:
-        _add(index, key, run, at - run.at)
-        for _element in range(step):
-            at = run_skip(at)
-
-    index.covered_bytes = offset
-    if not _add(index, key, run, offset):
-        return True
-    index.covered_bytes = run.len_bytes
-    return False
+    while at < run.at + run.len_bytes:
+        name = _element_at(run, at - run.at)
+        if not _add(index, key, run, name):
+            break
+        at = name.at + name.len_bytes if step == 1 else run_skip(name.at + name.len_bytes)
+    index.covered_bytes = at - run.at
+    return index.covered_bytes
 
 
 cdef void index_clear(RunIndex *index) noexcept nogil:

@@ -244,9 +244,9 @@ def _sealed(body: bytes) -> bytes:
     return body + slow_crc64(body).to_bytes(8, "little")
 
 
-def _restored_like(written: Ours, payload: bytes, *settings: str) -> Ours:
+def _restored_like(written: Ours, payload: bytes, *limits: str) -> Ours:
     """A node that has restored the payload, and holds just what `written` does."""
-    restored = Ours(*settings)
+    restored = Ours(*limits)
     assert restored.call(b"RESTORE", b"k", b"0", payload) == b"+OK\r\n"
     assert audit(restored.engine.keyspace) == []
     assert digest(restored.engine.keyspace) == digest(written.engine.keyspace)
@@ -352,3 +352,22 @@ def test_replicas_get_a_payload_that_is_no_newer_than_ours(ours: Ours) -> None:
         before = effects.offset
         assert ours.call(b"RESTORE", b"k", b"0", payload, b"REPLACE") == b"+OK\r\n"
         assert own in (effects.read(before, 1 << 20) or b"")
+
+
+@pytest.mark.parametrize("odd_score", [-0.0, float("inf"), 1.5, -30.0])
+@pytest.mark.parametrize("limits", [(), ("zset-max-listpack-value=8",), ("zset-max-listpack-value=24",)])
+def test_a_small_sorted_set_may_have_an_odd_member_anywhere(
+    odd_score: float, limits: tuple[str, ...]
+) -> None:
+    for place in (0, 20, 64, 99):
+        scored = [(b"m%d" % number, number - 20.5) for number in range(100)]
+        scored[place] = (b"a name of thirty bytes, or so", odd_score)
+        written = Ours(*limits)
+        written.pipeline([[b"ZADD", b"k", b"%r" % score, name] for name, score in scored])
+        elements = [bytes([len(name)]) + name + struct.pack("<d", score) for name, score in scored]
+        restored = _restored_like(written, _plain_payload(5, elements), *limits)
+        assert restored.call(b"ZRANGE", b"k", b"0", b"-1") == written.call(b"ZRANGE", b"k", b"0", b"-1")
+
+        for wrong in (b"\1n" + struct.pack("<d", float("nan")), b"\2m1" + struct.pack("<d", place - 20.75)):
+            payload = _plain_payload(5, [*elements[:place], wrong, *elements[place:]])
+            assert written.call(b"RESTORE", b"other", b"0", payload) == b"-ERR Bad data format\r\n"
