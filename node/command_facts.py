@@ -149,7 +149,8 @@ INTERNAL_FLAGS: Final = frozenset(
         "members_only",  # members send it to each other; it is `admin` or in the category `dangerous`
         "wraps_request",  # it needs a login but no permission, because the request inside it is admitted
         "on_router",  # it has no keys and a router runs it itself
-        "overtakes",  # the proxy answers it without waiting for earlier writes, which cannot change its reply
+        "overtakes",  # the proxy answers it among requests under way, whatever its other flags say
+        "follows_writes",  # the router answers it, but only when the client's earlier writes have run
         "while_halted",  # it touches no data, so it runs while another client's long request is halted
         "while_subscribed",  # a RESP2 subscriber may send it
         "while_paused",  # no pause holds it

@@ -293,7 +293,7 @@ COMMANDS = (
             ),
             _client(
                 "client|capa", -3, f"{_MINE} allow_busy",
-                internal_flags="while_halted changes_connection",
+                internal_flags="while_halted changes_connection overtakes",
                 handler=capa, since="8.0.0", arguments="capability:string...",
                 console="terminal",
                 summary="Declares what this client understands, such as REDIRECT errors.",
@@ -347,7 +347,7 @@ COMMANDS = (
             ),
             _client(
                 "client|no-evict", 3, _ADMIN,
-                internal_flags="while_halted changes_connection",
+                internal_flags="while_halted changes_connection overtakes",
                 handler=no_evict, since="7.0.0", arguments="enabled=(ON | OFF)",
                 summary="Keeps this connection when memory for clients runs out.",
             ),
@@ -374,12 +374,12 @@ COMMANDS = (
                 "client|reply", 3, _MINE,
                 handler=reply, since="3.2.0", arguments="on_off_skip=(ON | OFF | SKIP)",
                 console="terminal",
-                internal_flags="changes_connection",
+                internal_flags="changes_connection overtakes",
                 summary="Turns replies to this connection off and on, or skips one.",
             ),
             _client(
                 "client|setinfo", 4, _MINE,
-                internal_flags="while_halted changes_connection",
+                internal_flags="while_halted changes_connection overtakes",
                 handler=setinfo, since="7.2.0",
                 arguments="attr=(LIB-NAME libname:string | LIB-VER libver:string)",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
@@ -387,7 +387,7 @@ COMMANDS = (
             ),
             _client(
                 "client|setname", 3, _MINE,
-                internal_flags="while_halted changes_connection",
+                internal_flags="while_halted changes_connection overtakes",
                 handler=setname, since="2.6.9", arguments="connection-name:string",
                 tips="request_policy:all_nodes response_policy:all_succeeded",
                 summary="Names this connection; an empty name takes it away.",

@@ -267,6 +267,7 @@ def greet(session: Session, args: list[bytes], *, unauthenticated: bool) -> dict
         greeting[b"availability_zone"] = zone.encode()
     if name == ROUTER_NAME:
         greeting[b"fences"] = 1  # it knows HELLO ROUTER
+        greeting[b"tries"] = 1  # and ROUTER-TRY
         greeting |= {b"fences_transactions": 1, b"selects": 1}  # a router of 0.13 looks for these
         greeting[b"flush_mark"] = scripts_in(node.engine).cache.flush_mark
         if node.cluster is not None:  # see router/node_identity.py
@@ -310,14 +311,14 @@ _connection = partial(command, group="connection", categories="connection")
 COMMANDS = (
     _connection(
         "ping", -1, "fast",
-        internal_flags="while_halted while_subscribed overtakes",
+        internal_flags="while_halted while_subscribed",
         since="1.0.0", arguments="[message:string]",
         tips="request_policy:all_shards response_policy:all_succeeded",
         summary="Returns PONG, or the message.",
     ),
     _connection(
         "echo", 2, "fast loading stale",
-        internal_flags="while_halted overtakes",
+        internal_flags="while_halted",
         since="1.0.0", arguments="message:string",
         summary="Returns the message.",
     ),

@@ -390,7 +390,7 @@ COMMANDS = (
     ),
     _server(
         "role", 1, "noscript loading stale fast",
-        internal_flags="while_halted while_failing_over",
+        internal_flags="while_halted while_failing_over overtakes",
         handler=role, since="2.8.12", categories="admin dangerous",
         proxy="as_one_server",
         summary="Returns this node's role, with its replicas or its primary.",

@@ -203,7 +203,7 @@ COMMANDS = (
     _server(
         "time", 1, "loading stale fast",
         since="2.6.0", tips="nondeterministic_output",
-        internal_flags="on_router while_halted",
+        internal_flags="on_router while_halted follows_writes",
         summary="Returns the time of this machine.",
     ),
     _server(

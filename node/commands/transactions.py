@@ -38,7 +38,7 @@ COMMANDS = (
     ),
     _transaction(
         "unwatch", 1, "noscript loading stale fast allow_busy",
-        internal_flags="while_halted overtakes",
+        internal_flags="while_halted",
         since="2.2.0",
         console="terminal",
         summary="Forgets all watched keys.",

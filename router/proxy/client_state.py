@@ -580,6 +580,7 @@ def _describe(pool: Pool, identity: Identity) -> None:
     pool.layout = identity.layout
     pool.tracks = bool(identity.owner)
     pool.leads = client_tracking.leads_of(identity)
+    pool.answers.clear()
     pool.uses_hot = identity.may_read_stale
     pool.database = 0 if identity.whole else identity.database
     pool.selection = encode_command(

@@ -35,7 +35,7 @@ ROUTINGS: Final[dict[ProxyRule, int]] = {
     "merge_in_python": MERGED,
 }
 
-# With one of these flags, a command of the router could affect the client's earlier reads, or their replies.
+# With one of these flags, a command of the router could affect the client's earlier requests or replies.
 CHANGES_SOMETHING: Final = frozenset(
     {"admin", "write", "changes_connection", "acts_on_router", "not_queued", "wraps_request"}
 )
@@ -58,12 +58,15 @@ def rule_of(spec: CommandSpec) -> ProxyRule | None:
 
 def routing_of(spec: CommandSpec) -> int:
     """What the compiled path does with a command."""
+    if "overtakes" in spec.internal_flags:
+        return AHEAD
+    if "follows_writes" in spec.internal_flags:
+        return AFTER_WRITES
+
     rule = rule_of(spec)
     if rule is not None:
         return ROUTINGS.get(rule, IN_PYTHON)
-    if "overtakes" in spec.internal_flags:
-        return AHEAD
-    return AFTER_WRITES if CHANGES_SOMETHING.isdisjoint((*spec.flags, *spec.internal_flags)) else OWN
+    return AHEAD if CHANGES_SOMETHING.isdisjoint((*spec.flags, *spec.internal_flags)) else OWN
 
 
 def routings_of(registry: Registry, specs: Iterable[CommandSpec]) -> bytes:

@@ -98,6 +98,9 @@ class _Count:
         counts = [line[1:] for line in reply.split(b"\r\n") if line.startswith(b":")]
         if _demand_of(counts).covers(self.demand):
             self._record.confirm(self.demand)
+            if counts and not reply.startswith(b"-"):
+                client, _, _, words = self.request
+                client.last_count = words, reply, client.input_bytes
         return reply
 
 
@@ -315,6 +318,7 @@ def _writes_of(client: Client) -> UnconfirmedWrites:
         notes[WRITES_NOTE] = UnconfirmedWrites()
     record = cast(UnconfirmedWrites, notes[WRITES_NOTE])
     record.add(client.take_written())
+    client.last_count = None  # only the slots that were just taken could tell that it is outdated
     return record
 
 

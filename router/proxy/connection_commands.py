@@ -17,6 +17,8 @@ from router.proxy.request import Request, run_here
 from router.proxy.retries import Retries
 
 TRACKING_INFO: Final = frozenset({"client|trackinginfo", "client|getredir"})
+ANSWERS_MAX: Final = 32  # in Pool.answers
+ANSWERED_BYTES_MAX: Final = 256  # of a request there
 
 
 class ConnectionCommands:
@@ -28,6 +30,21 @@ class ConnectionCommands:
 
     async def reply(self, request: Request) -> bytes:
         """A command with the rule `connection` or `caching`."""
+        client, links, name, words = request
+        pool = client.pool
+        is_plain = (
+            name not in ("monitor", "client|caching") and client.lead is None and not client.is_redirected
+        )
+        reply = await self._run(request)
+
+        # The compiled path repeats what has changed nothing. But the client that REDIRECT names may leave.
+        is_repeatable = is_plain and client.pool is pool and not links.identity.redirects
+        is_small = len(pool.answers) < ANSWERS_MAX and sum(map(len, words)) <= ANSWERED_BYTES_MAX
+        if is_repeatable and is_small and not reply.startswith(b"-"):
+            pool.answers[tuple(words)] = reply
+        return reply
+
+    async def _run(self, request: Request) -> bytes:
         client, links, name, words = request
         match name:
             case "monitor":
@@ -69,7 +86,9 @@ class ConnectionCommands:
     async def _tracking_info(
         self, client: Client, links: NodeConnections, name: str, words: list[bytes]
     ) -> bytes:
-        """CLIENT TRACKINGINFO and CLIENT GETREDIR of a client that is tracked."""
+        """CLIENT TRACKINGINFO and CLIENT GETREDIR."""
+        if not links.identity.tracking:
+            return client.encoded(run_here(client, words))
         if name == "client|getredir":
             return b":%d\r\n" % client_tracking.redirected_to(links.identity)
         reply = await self._retries.ask(links, links.routes.slots[0], encode_command(*words))

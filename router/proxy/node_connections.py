@@ -65,6 +65,7 @@ BUSY: Final = b"BUSY a long script or command has kept the request waiting for %
 BROKEN: Final = frozenset({UNSENT, UNKNOWN, SILENT})  # markers that stand in for a missing reply
 SHARED_DESCRIPTORS: Final = 64  # reserved for the node connections that all clients share
 FENCES_FIELD: Final = b"$6\r\nfences\r\n:1\r\n"  # in a node's reply to HELLO
+TRIES_FIELD: Final = b"$5\r\ntries\r\n:1\r\n"
 ID_FIELD: Final = re.compile(rb"\$2\r\nid\r\n:(\d+)\r\n")
 
 # A shared connection's node and use: any request, READONLY at a replica, or reads beside throttled writes.
@@ -632,6 +633,7 @@ class NodeConnections:
 
     def _prepare_shared(self, backend: Backend, hello: bytes) -> None:
         self._others.discard(backend)
+        backend.tries = TRIES_FIELD in hello
         if HELLO_FIELD in hello and not self.identity.owner:
             backend.lanes = []
 

@@ -19,7 +19,7 @@ node/cluster/election.py says what a failover does to acknowledged writes.
    request also refuses those behind it for that slot (routers.pyx), and the router takes no new one from the
    client until it has resent them. Requests on old routes are answered before any takes a new route.
    A transaction counts as one request. Behind SELECT, a request stays on the connection of those ahead of it
-   (selection.pyx).
+   (selection.pyx). No write behind a blocking command runs before that has its reply (tried_pops.pyx).
    A read that goes to a replica or to a hot key's copy has no order with the client's writes.
      tests/node/engine/proxy/test_forwarding.py
        test_whatever_happens_each_client_sees_one_server
@@ -27,6 +27,8 @@ node/cluster/election.py says what a failover does to acknowledged writes.
        test_nothing_overtakes_a_refused_request
      tests/router/proxy/test_select_in_pipelines.py
        test_the_requests_share_one_connection_and_leave_it_in_its_database
+     tests/router/proxy/test_pipelines.py
+       test_nothing_behind_a_pop_runs_while_that_waits
 
 2. A message follows its publisher's earlier writes and messages. It leaves when those writes are answered,
    unless it has their connection, where 1 holds (publishing.pyx). When another node takes over, its messages
@@ -160,7 +162,7 @@ from router.proxy.changing_databases import ChangingDatabases
 from router.proxy.client_state import CHANGES, ClientStates
 from router.proxy.command_routing import needs_all_shards, routings_of, rule_of
 from router.proxy.confirmations import Confirmations, Doubtful, check_transaction
-from router.proxy.connection_commands import TRACKING_INFO, ConnectionCommands
+from router.proxy.connection_commands import ConnectionCommands
 from router.proxy.crossslot import CrossSlot, CrossSlotErrors
 from router.proxy.dedicated_connections import DedicatedConnections, WaitsOn, waits
 from router.proxy.gatherers import gatherers
@@ -171,7 +173,6 @@ from router.proxy.memcached import WholeCluster
 from router.proxy.monitoring import Monitoring
 from router.proxy.node_connections import LoginRefused, serving
 from router.proxy.outages import Outages
-from router.proxy.pubsub import ping
 from router.proxy.request import Request, run_here
 from router.proxy.retries import NODE_BROKE, Broken, Retries
 from router.proxy.script_search import ScriptSearch
@@ -520,7 +521,7 @@ class Proxy:
             self.states.show(client, name, words)
 
         if name in SUBSCRIPTION_COMMANDS:
-            self.states.subscribers.take(client, name, words)
+            self.states.subscribers.take(client)
         elif name == "memcached|login":  # the session has already confirmed the login
             self.states.on_login(client, words[0], words[1])
         elif name == "crossslot":  # a report; the client is not blocked
@@ -531,11 +532,9 @@ class Proxy:
             self.states.changes.expect(client)
         elif client.subscribed and "while_subscribed" not in commands_by_name()[name].internal_flags:
             client.unblock(Failure(ONLY_LISTENS % name.encode()))
-        elif name == "ping" and client.subscribed:
-            client.finish(ping(words))
         elif name == "ping":
             self._begin_task(self._answer, client, name, words)
-        elif self._is_own(client, name):
+        elif RULES[name] in (None, "as_one_server"):
             self._own(client, name, words)
         elif name in CHANGES:
             self.states.changes.begin(client, hears_writes=any(word.lower() == b"bcast" for word in words))
@@ -549,12 +548,6 @@ class Proxy:
 
         is_wait = RULES[name] == "written_shards"
         return is_wait and self._confirmations.try_count(Request(client, self.states.of(client), name, words))
-
-    def _is_own(self, client: Client, name: str) -> bool:
-        """Whether the router's own handler knows the whole answer."""
-        if RULES[name] in (None, "as_one_server"):
-            return True
-        return name in TRACKING_INFO and not self.states.of(client).identity.tracking
 
     def _note_crossslot(self, client: Client, name: str, *, may_split: bool = False) -> str:
         """Returns the remedy."""

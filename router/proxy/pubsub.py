@@ -23,7 +23,6 @@ from functools import partial
 from operator import gt, or_
 from typing import TYPE_CHECKING, Final
 
-from client.resp import encode_command
 from node.commands.pubsub import CHANNELS, SHARD_CHANNELS, SUBSCRIBING, UNSUBSCRIBING
 from node.engine.proxy.subscriptions import Change, Subscription, SubscriptionChanges
 from node.engine.proxy.uplink_requests import share_commands
@@ -44,13 +43,6 @@ if TYPE_CHECKING:
 KINDS: Final = tuple(SUBSCRIBING.values())
 COMMANDS: Final = frozenset({*SUBSCRIBING, *UNSUBSCRIBING})
 MISSED: Final = "its subscription's node disconnected: messages may be lost"
-
-
-def ping(words: list[bytes]) -> bytes:
-    """The answer to PING of a client that has subscribed in RESP2."""
-    if len(words) > 2:
-        return b"-ERR wrong number of arguments for 'ping' command\r\n"
-    return encode_command(b"pong", b"".join(words[1:]))
 
 
 class SharedSubscriptions(SubscriptionChanges):

@@ -90,12 +90,19 @@ def footprint_of_request(request: bytes) -> Footprint:
     if len(commands) > JUDGED_COUNT_MAX:  # no other request was under way beside it
         return Footprint(is_repeatable=False)
     if len(commands) == 1:
-        return footprint_of(commands[0])
+        footprint = footprint_of(commands[0])
+        return footprint._replace(is_repeatable=False) if _is_blocking_read(commands[0]) else footprint
 
     footprints = list(map(footprint_of, commands))
     reads = frozenset(key for each in footprints for key in each.reads)
     changes = frozenset(key for each in footprints for key in each.changes)
     return Footprint(is_repeatable(*commands), reads, changes)
+
+
+def _is_blocking_read(words: Words) -> bool:
+    """A second run could have to wait, and hold up a shared connection (node/engine/proxy/tried_pops.pyx)."""
+    spec = find_command(words)
+    return spec is not None and spec.timeout == "block_ms" and b"block" in map(bytes.lower, words)
 
 
 def _is_sure_reset(words: Words) -> bool:

@@ -56,6 +56,7 @@ cdef class Backend(Session):
     cdef bint is_wanted  # another client waits for a lane, so the holder must let this one become idle
     cdef readonly bint fences  # the node fences the slots of refused requests, and sends notices (requests/routers.pyx)
     cdef public bint fences_messages  # after a refusal, it also refuses what may publish. Off with a quorum
+    cdef public bint tries  # the node knows ROUTER-TRY
     cdef bytes lead_error  # the first error, or refusal, among the replies that were discarded ahead of one request
     cdef int64_t lead_error_end  # the `end_bytes` of that request
     cdef uint64_t resumed_at  # the position of the last RESUME in `pending`
@@ -88,6 +89,7 @@ cdef class Pool:
     cdef public bint was_entered  # a client has come since Python last reset this
     cdef readonly dict successors  # the pool to which a change has led: by SELECT's argument, or by a key of Python's
     cdef public dict leads  # by the argument of a CLIENT CACHING that its tracking mode allows: that command, encoded
+    cdef readonly dict answers  # by a request's words: the reply that all its clients get, and that changes nothing (known_replies.pyx)
     cdef list backends  # by owner, as in Engine.slot_owner: a Backend, or None
     cdef list readers  # like `backends`, for read-only requests; None: use `backends`
     cdef list bypasses  # like `backends`, for reads that must not wait behind throttled writes; None: no node has one

@@ -21,6 +21,7 @@ class Backend(Session):
     heard_ms: int
     fences: bool
     fences_messages: bool
+    tries: bool
     is_stuck: bool
     is_ahead_of_socket: bool
     token: str
@@ -57,6 +58,7 @@ class Pool:
     was_entered: bool
     successors: dict[object, Pool]
     leads: dict[bytes, bytes]
+    answers: dict[tuple[bytes, ...], bytes]
     idle: list[list[Backend]]
     helpers: list[list[Backend | None]]
     unavailable_reasons: list[bytes | None]

@@ -482,6 +482,7 @@ cdef class Pool:
         self.prefix = b""
         self.successors = {}
         self.leads = {}
+        self.answers = {}
         self.gatherers = {}
         self.backends = []
         self.idle = []

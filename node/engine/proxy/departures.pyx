@@ -54,7 +54,7 @@ cdef bint _is_all_sent(Pipeline client) except -1:
     cdef Backend backend
     if client.waiting_bytes() > 0 or client.retry_count or client.routes != client.pool.version or client.pool.bypasses is not None:
         return False
-    if client.deferred_count:
+    if client.deferred_count or client.tried_end > client.first:
         return False
     if client.blocked and (client.attempt is None or client.attempt.has_failed or client.attempt.backend.pool is None):
         return False

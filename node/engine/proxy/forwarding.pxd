@@ -9,7 +9,7 @@ from node.engine.proxy.publishing cimport Publisher
 cdef class Client(Pipeline):
     """A client without cluster support, which sees the whole cluster as one server."""
     cdef public bint subscribed  # all its commands go to Pool.handle_in_python
-    cdef readonly bint is_redirected  # it is a cluster client instead (redirecting.pyx)
+    cdef object subscription_run  # for Subscribers.take; None: that has taken it
     cdef Publisher publisher
 
     cdef bint _is_paused(self, uint32_t flags) except -1

@@ -6,7 +6,9 @@
     a read of a hot key     hot_reads.pyx
     MULTI, EXEC, WATCH      transactions.pyx; with keys of several slots, batches.pyx
     what may publish        publishing.pyx keeps it behind the client's earlier writes
-    a blocking command      blocking_commands.pyx
+    a blocking command      tried_pops.pyx in a pipeline; blocking_commands.pyx if it is alone, or has to wait
+    a subscription          subscription_runs.pyx
+    WAIT, CLIENT TRACKING   known_replies.pyx, or else Python
     SELECT                  selection.pyx
     CLIENT CACHING          is sent with the next request
     DBSIZE, SCAN and so on  gathering.pyx
@@ -21,6 +23,7 @@ While a client waits, at most RECEIVED_BYTES of its further requests are read.
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
+from node.engine.memory.buf cimport buf_append
 from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.proxy.batches cimport try_batch, write_batch
 from node.engine.proxy.blocking_commands cimport can_block, try_blocking
@@ -28,9 +31,11 @@ from node.engine.proxy.checks cimport is_permitted, may_write, refusal_of, slot_
 from node.engine.proxy.departures cimport Departures, may_be_held
 from node.engine.proxy.gathering cimport gather, try_gatherer
 from node.engine.proxy.hot_reads cimport send_read
+from node.engine.proxy.known_replies cimport known_reply
 from node.engine.proxy.lookup cimport find_command
 from node.engine.proxy.pipeline cimport (
     ALONE,
+    LEADS_RUN,
     NO_ROUTES,
     OWN,
     ROUTING_AFTER_WRITES,
@@ -59,9 +64,12 @@ from node.engine.proxy.request_sizes cimport UNCHECKED_BYTES, refusal_of_size
 from node.engine.proxy.script_calls cimport send_script
 from node.engine.proxy.selection cimport send_on_carrier, try_select
 from node.engine.proxy.split_keys cimport keep_part, needs_all_keys, split, write_joined
+from node.engine.proxy.subscription_runs cimport SubscriptionRun, read_run
 from node.engine.proxy.transactions cimport end_watch, queue, send_transaction, try_watch, try_watched_exec
+from node.engine.proxy.tried_pops cimport takes_back, try_pops
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
+from node.engine.requests.metering cimport count_request
 from node.engine.requests.overflow cimport is_on_trial, overflow_refusal
 from node.engine.requests.queued cimport words_of
 from node.engine.requests.rate_limits cimport command_must_wait, note_taken
@@ -142,9 +150,8 @@ cdef int _take_no_request(Client client, int parsed, Span input, Py_ssize_t *tak
     return UNFINISHED
 
 
-cdef int _refuse_if_too_large(Client client) except -1:
+cdef int _refuse_if_too_large(Client client, Command command) except -1:
     """Returns ADMITTED, TAKEN or WAITS."""
-    cdef Command command = find_command(client)
     cdef bytes refusal = None if command is None else refusal_of_size(client, command)
     if refusal is None:
         return ADMITTED
@@ -155,9 +162,8 @@ cdef int _refuse_if_too_large(Client client) except -1:
     return TAKEN
 
 
-cdef inline int _take(Client client, Span raw) except -1:
-    """Routes the request in argv. Returns TAKEN, WAITS or OWN."""
-    cdef Command command = find_command(client)
+cdef inline int _take(Client client, Command command, Span raw) except -1:
+    """Routes the request in argv. Returns TAKEN, WAITS, OWN or LEADS_RUN."""
     cdef int routing
     if command is None:
         return OWN if client.first == client.next else client._wait_for_replies(0)  # the Session writes the error
@@ -180,7 +186,7 @@ cdef inline int _take(Client client, Span raw) except -1:
     if client.pool.changing and not command.flags & FLAG_READONLY and client.pool.holds(client, command.name, may_write(command)):
         return client._wait_for_replies(0)
     if client.subscribed or (client.engine.passes_pings and command.name == "ping"):
-        routing = ROUTING_IN_PYTHON
+        routing = ROUTING_AHEAD if client.subscribed and command.name == "ping" else ROUTING_IN_PYTHON
     if routing == ROUTING_BLOCKING and client.pool.readers is None and not can_block(client, command):
         routing = ROUTING_ONE  # but not on the reader port, where all reads of a stream go to its primary
     if routing in (ROUTING_OWN, ROUTING_AHEAD, ROUTING_AFTER_WRITES, ROUTING_REFUSED):
@@ -188,8 +194,58 @@ cdef inline int _take(Client client, Span raw) except -1:
     if may_be_held(client) and _follows_leaver(client, command, routing):
         return client._wait_for_replies(0)
     if routing in (ROUTING_IN_PYTHON, ROUTING_EXEC, ROUTING_WATCH, ROUTING_BLOCKING, ROUTING_SELECT, ROUTING_CACHING):
-        return _run(client, command, routing)
+        return LEADS_RUN if _leads_run(command, routing) else _run(client, command, routing)
     return _forward(client, command, routing, raw)
+
+
+cdef bint _leads_run(Command command, int routing) except -1:
+    return routing == ROUTING_BLOCKING or (routing == ROUTING_IN_PYTHON and command.spec.proxy == "subscription")
+
+
+cdef int _take_run(Client client, Command command, Span input, Py_ssize_t *taken_bytes) except -1:
+    """For LEADS_RUN. Returns TAKEN or WAITS, and sets `taken_bytes` if it has taken requests behind the one in argv."""
+    if routing_of(client.pool, command) != ROUTING_BLOCKING:
+        return _take_subscriptions(client, command, input, taken_bytes)
+
+    cdef int outcome = try_pops(client, command, input, taken_bytes)
+    if outcome == ALONE:
+        return _run_alone(client, command, ROUTING_BLOCKING)
+    if outcome == TAKEN:
+        client.waits_ms = client.last_leaver = 0
+        client._wait_for_replies(0)
+    return WAITS
+
+
+cdef int _take_subscriptions(Client client, Command command, Span input, Py_ssize_t *taken_bytes) except -1:
+    cdef bint may_answer = client.reply_mode == REPLIES_ON and not client.engine.calls_observed and client._may_answer_ahead()
+    if client.first != client.next and not (may_answer and is_permitted(client, command)):
+        return client._wait_for_replies(0)
+    cdef bytes refusal = refusal_of(client, command, False)
+    if refusal is not None:
+        client._reject(command, refusal)
+        return TAKEN
+
+    cdef list words = client.arguments()
+    cdef SubscriptionRun run = read_run(client, command, input)
+    cdef bint needs_nodes = len(run.added) + len(run.removed) > 0 or not may_answer
+    if needs_nodes and client.first != client.next:
+        return client._wait_for_replies(0)
+
+    taken_bytes[0] = run.len_bytes
+    client.lead = None  # it uses up CLIENT CACHING
+    client._count(command)
+    for each, _, _ in run.steps[1:]:
+        client._count(each)
+        count_request(client)
+
+    cdef Py_ssize_t mark = client.out.used_bytes
+    if needs_nodes:
+        client.blocked, client.subscription_run = True, run
+        client.pool.handle_in_python(client, command.name, words)
+    else:
+        run.answer(client, run.refusal(client))
+        client._keep_in_turn(mark)
+    return TAKEN
 
 
 # Whether a command with ROUTING_SCRIPT has a digest in place of its text.
@@ -388,7 +444,7 @@ cdef int _try_in_turn(Client client, Command command, int routing) except -1:
     if client.subscribed or client.engine.calls_observed:  # Python shows the monitors what reaches no node
         return ALONE
     if routing == ROUTING_IN_PYTHON:
-        return try_gatherer(client, command)
+        return TAKEN if _answers_from_memory(client, command) else try_gatherer(client, command)
 
     if routing not in (ROUTING_SELECT, ROUTING_CACHING) or not client._may_answer_ahead():
         return ALONE
@@ -401,6 +457,18 @@ cdef int _try_in_turn(Client client, Command command, int routing) except -1:
     client.mute(mark)
     client._keep_in_turn(mark)
     return TAKEN
+
+
+cdef bint _answers_from_memory(Client client, Command command) except -1:
+    cdef bytes reply = known_reply(client, &client.publisher, command) if client._may_answer_ahead() else None
+    cdef Py_ssize_t mark = client.out.used_bytes
+    if reply is None:
+        return False
+
+    buf_append(&client.out, <const char *> reply, len(reply))
+    client.mute(mark)
+    client._keep_in_turn(mark)
+    return True
 
 
 cdef bint _try_caching(Client client) except -1:
@@ -481,11 +549,14 @@ cdef class Client(Pipeline):
     ) except -1:
         cdef Py_ssize_t taken_bytes
         cdef int outcome
-        cdef bint waits = False
+        cdef bint waits = self.tried_end > self.first  # they may come back into the input, ahead of these bytes
+        cdef Py_ssize_t end_bytes = 0 if waits else len_bytes
+        if waits:
+            self._wait_for_replies(0)
         if self.in_at == self.inbuf.used_bytes:
             self.note_piece(len_bytes)
 
-        while consumed_bytes[0] < len_bytes:
+        while consumed_bytes[0] < end_bytes:
             if self.retry_count:
                 self._wait_for_replies(0)
             if self.closing or self.blocked or self.stalled or self.retry_count or self.is_dismissed:
@@ -530,9 +601,13 @@ cdef class Client(Pipeline):
         size = parser.at_bytes
         self.argv = parser.argv + parser.argv_base
         self.argc = <int> parser.argc
-        outcome = _refuse_if_too_large(self) if size > UNCHECKED_BYTES or parser.arrived.used_bytes > 0 else ADMITTED
+        cdef Command command = find_command(self)  # only once, because it replaces the name of a renamed command
+        outcome = _refuse_if_too_large(self, command) if size > UNCHECKED_BYTES or parser.arrived.used_bytes > 0 else ADMITTED
         if outcome == ADMITTED:
-            outcome = _take(self, span_of(input.at, size))
+            outcome = _take(self, command, span_of(input.at, size))
+        if outcome == LEADS_RUN:
+            outcome = _take_run(self, command, input, taken_bytes)
+            size = max(size, taken_bytes[0])
         if outcome == WAITS:
             parser_restart(parser)
             return WAITS
@@ -613,6 +688,9 @@ cdef class Client(Pipeline):
 
     cdef int _send_deferred(self) except -1:
         return send_deferred(self, &self.publisher)
+
+    cdef bint _takes_back(self, uint64_t number, Span outcome) except -1:
+        return takes_back(self, number, outcome)
 
     cdef int _keep_part(self, int first, int words) except -1:
         return keep_part(self, first, words)

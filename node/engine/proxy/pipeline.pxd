@@ -38,6 +38,7 @@ cdef enum:
     OWN = 2  # the router's own Session executes it
     UNFINISHED = 3  # the request is incomplete, or reading has ended
     ALONE = 4  # it cannot join the requests under way, and must run alone
+    LEADS_RUN = 5  # the requests behind it in the input may be taken together with it
 
 # The states of a forwarded request until its reply is written.
 cdef enum:
@@ -69,7 +70,8 @@ cdef struct Request:
     uint16_t left_database  # one more than the number of its database, if the client has sent SELECT since; otherwise 0
     bint muted  # CLIENT REPLY suppresses its reply
     bint reads  # a replica may serve it
-    bint was_lost  # a node may have executed it before its connection broke
+    uint8_t was_lost  # a node may have executed it before its connection broke
+    uint8_t is_tried  # it is a blocking command (tried_pops.pyx)
     bint is_gathered  # several nodes may answer it (gathering.pyx). After a failure, `slot` is that of the failed part
     uint32_t lead_count  # the commands ahead of its last one, whose replies are discarded: Pipeline.lead, and a transaction's
     uint32_t own_bytes  # of Pipeline.own_replies, which follow its reply
@@ -102,6 +104,7 @@ cdef class Pipeline(Requester):
     """A client's requests that are under way. Client (forwarding.pyx) decides where each goes."""
     cdef Pump pump  # None: in tests
     cdef public Pool pool  # shared by the clients with the same user and protocol
+    cdef readonly bint is_redirected  # it is a cluster client (redirecting.pyx)
     cdef Request *requests  # owned ring of `room` entries, a power of two
     cdef uint64_t room
     cdef uint64_t first  # the number of the oldest unanswered request
@@ -137,6 +140,11 @@ cdef class Pipeline(Requester):
     cdef readonly Pool carrier  # selection.pyx explains it. It holds only while `first` is below `carried_end`
     cdef uint64_t carrier_routes  # like `routes`, for the carrier
     cdef uint64_t carried_end
+    cdef uint64_t tried_first  # the numbers of its last run of tried pops. No request is taken while `first` is below `tried_end`
+    cdef uint64_t tried_end
+    cdef uint64_t returned_first  # from here on, that run's requests are back in the input
+    cdef int tried_count_max  # of the requests in its next run; 0: the next pop is known to wait
+    cdef public tuple last_count  # of a WAIT that was met: its words, its reply, and `input_bytes` then; None: there is none
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
     cdef readonly bint is_dismissed  # nothing more of it goes to a node. It is closed when its requests in flight are answered
@@ -187,6 +195,7 @@ cdef class Pipeline(Requester):
     cdef int note_piece(self, Py_ssize_t len_bytes) except -1
     cdef bint owes_all_replies(self) noexcept
     cdef int _send_deferred(self) except -1
+    cdef bint _takes_back(self, uint64_t number, Span outcome) except -1
     cdef int _wait_for_replies(self, uint64_t wake_at) except -1
     cdef int _wait_for_room(self, int slot) except -1
     cdef int _set_reading(self, bint more) except -1

@@ -30,6 +30,7 @@ class Pipeline(Session):
     leaves: bool
     home: int
     lead: bytes | None
+    last_count: tuple[list[bytes], bytes, int] | None
     in_flight: int
     retry_count: int
     retry_ms: int

@@ -11,8 +11,8 @@ Python objects. A request's first large argument is not copied, but sent from th
 A transaction is one request, and so is a question to all primaries (gathering.pyx). A reply of the router itself, such as PONG or
 QUEUED, waits in `own_replies` behind the last request before it.
 
-WATCH, a blocking command or one that Python handles *runs alone*: the ring is empty, and the client is blocked until the reply. So
-its retries cannot meet the client's other requests.
+WATCH, a command that has to wait, or one that Python handles *runs alone*: the ring is empty, and the client is blocked until the
+reply. So its retries cannot meet the client's other requests.
 
 A request is resent if a node refused it (its slot has moved, or there was a failover) or its connection broke. It keeps its place
 in the client's order. Meanwhile no new request is taken from this client, or two writes to one key could be reordered. For the
@@ -39,7 +39,7 @@ from node.engine.memory.value cimport value_pin, value_span, value_unpin
 from node.engine.proxy.backends cimport Requester, Backend, Pool
 from node.engine.proxy.borrowed cimport NodeWait
 from node.engine.proxy.frames cimport span_of_bytes
-from node.engine.proxy.window cimport WINDOW_FIRST, window_answered, window_sent
+from node.engine.proxy.window cimport WINDOW_FIRST, WINDOW_MAX, window_answered, window_sent
 from node.engine.requests.registry cimport Command
 from node.engine.requests.replies cimport REPLIES_ON, REPLIES_SKIP
 from node.engine.requests.resp cimport resp_bulk, resp_prefixed
@@ -96,6 +96,14 @@ cdef bint _overflows(Pipeline client, Py_ssize_t more_bytes) except -1:
 # Whether a script has used a key of another slot without declaring it. These are Redis's words, which have no code.
 cdef bint _is_script_crossslot(Span reply) noexcept:
     return begins(reply, b"-ERR Script attempted to access ", 32)
+
+
+cdef int _note_error(Pipeline client, Request *request, Span reply) except -1:
+    if _is_script_crossslot(reply):
+        client._report_crossslot("eval")
+    elif begins(reply, b"-NOSCRIPT ", 10) and client.pool.scripts is not None:
+        client.pool.scripts.on_missing(whole_request(client, request))
+    return 0
 
 
 # Whether it takes no more replies. Those of a dismissed client may have been replaced by errors.
@@ -236,6 +244,7 @@ cdef class Pipeline(Requester):
         self.enter(pool)
         self.window.size = WINDOW_FIRST
         self.reply_guess = REPLY_BYTES
+        self.tried_count_max = WINDOW_MAX
 
     cpdef enter(self, Pool pool):
         """Switches to the connections and the database of this pool. With requests under way, only selection.pyx may."""
@@ -386,6 +395,9 @@ cdef class Pipeline(Requester):
         return 0
 
     cdef int _send_deferred(self) except -1:
+        raise NotImplementedError
+
+    cdef bint _takes_back(self, uint64_t number, Span outcome) except -1:
         raise NotImplementedError
 
     @property
@@ -687,6 +699,9 @@ cdef class Pipeline(Requester):
         self.in_flight -= 1
         window_answered(&self.window, number, self.engine.monotonic_ms)
         self.reply_guess = max(reply.len_bytes, self.reply_guess - (self.reply_guess >> 3))
+        if number < self.tried_end and self._takes_back(number, reply):
+            return self._retry_if_settled()
+
         if is_refusal_reply(reply) or (self.retry_count and self._overtook(number)):
             if request.helped:
                 self.pool.hot.refused(request.hot, self.engine.monotonic_ms)
@@ -698,10 +713,8 @@ cdef class Pipeline(Requester):
                 _learn_from(self, request, reply)
             elif not request.reads and self.pool.hot is not None:
                 self.pool.hot.wrote(request.slot)  # a later read on another connection may have overtaken the write
-            if reply.at[0] == 45 and _is_script_crossslot(reply):
-                self._report_crossslot("eval")
-            elif reply.at[0] == 45 and begins(reply, b"-NOSCRIPT ", 10) and self.pool.scripts is not None:
-                self.pool.scripts.on_missing(whole_request(self, request))
+            if reply.at[0] == 45:
+                _note_error(self, request, reply)
             self._settle(number, reply)
             if self.deferred_count:
                 self._send_deferred()
@@ -727,6 +740,9 @@ cdef class Pipeline(Requester):
             return self._attempt_answered(why, True)
         request = &self.requests[number & (self.room - 1)]
         self.in_flight -= 1
+        if number < self.tried_end and self._takes_back(number, span_of_bytes(why)):
+            return self._retry_if_settled()
+
         request.state = RETRY
         request.was_lost |= why != UNSENT
         self.retry_count += 1

@@ -1,10 +1,8 @@
 """Leads each command that subscribes or unsubscribes to the subscriptions of its client's user (subscriptions.pyx)."""
 
 from node.engine.proxy.forwarding cimport Client
-from node.engine.requests.pubsub cimport CHANNELS, PATTERNS, SHARD_CHANNELS
-
-cdef dict SUBSCRIBING = {"subscribe": CHANNELS, "psubscribe": PATTERNS, "ssubscribe": SHARD_CHANNELS}
-cdef dict UNSUBSCRIBING = {"unsubscribe": CHANNELS, "punsubscribe": PATTERNS, "sunsubscribe": SHARD_CHANNELS}
+from node.engine.proxy.subscription_runs cimport SubscriptionRun
+from node.engine.requests.pubsub cimport PATTERNS
 
 
 cdef class Subscribers:
@@ -33,29 +31,28 @@ cdef class Subscribers:
         self._find_shared = find_shared
         self._gets_events = gets_events
 
-    def take(self, Client client not None, str name not None, list words not None):
-        """Takes a command. The client stays blocked until its reply."""
+    def take(self, Client client not None):
+        """Takes the run of commands that the compiled path has passed up. The client stays blocked until their replies."""
+        cdef SubscriptionRun run = <SubscriptionRun?> client.subscription_run
+        client.subscription_run = None
+
         cdef list former = self.used.get(client) or []
-        cdef list names = words[1:]
         shared = self._shared.get(client.pool.links)
         if shared is None or (former and shared not in former):
             shared = self._find_shared(client)
         former = [each for each in former if each is not shared]
         self.used[client] = [*former, shared]
-        if client.transaction is None:
-            client.lead = None  # it uses up CLIENT CACHING
 
-        kind = SUBSCRIBING.get(name)
-        self._changes.begin(client, hears_writes=kind is not None and self._hears_writes(kind, names))
-        if kind is not None:
-            shared.subscribe(client, kind, names, former)
+        self._changes.begin(client, hears_writes=self._hears_writes(run.kind, run.added))
+        if not run.removed:
+            shared.subscribe(client, run)
             return
 
         for each in former:
-            each.drop(client, UNSUBSCRIBING[name], names)
-        shared.unsubscribe(client, UNSUBSCRIBING[name], names)
+            each.drop(client, run)
+        shared.unsubscribe(client, run)
 
-    cdef bint _hears_writes(self, int kind, list names) except -1:
+    cdef bint _hears_writes(self, int kind, dict names) except -1:
         cdef bytes name
         for name in names:
             if (kind == PATTERNS or name.startswith(b"__")) and self._gets_events(kind, name):
@@ -63,7 +60,7 @@ cdef class Subscribers:
         return False
 
     def on_answered(self, Client client not None):
-        """Call it after the reply to a command of `take`."""
+        """Call it after the replies to the commands of `take`."""
         cdef list kept = []
         for shared in <list> self.used.pop(client):
             if shared.serves(client):

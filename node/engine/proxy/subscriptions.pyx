@@ -9,6 +9,7 @@ from libc.stdint cimport int64_t, uint8_t
 from node.engine.memory.hashing cimport slot_of_span
 from node.engine.memory.span cimport span_of
 from node.engine.proxy.forwarding cimport Client
+from node.engine.proxy.subscription_runs cimport SubscriptionRun
 from node.engine.proxy.uplink_requests cimport UplinkRequests, share_commands
 from node.engine.requests.engine cimport Engine
 from node.engine.requests.pubsub cimport KINDS, SHARD_CHANNELS
@@ -16,7 +17,6 @@ from node.engine.requests.pubsub cimport KINDS, SHARD_CHANNELS
 from functools import partial
 
 from node.engine.proxy.messages import push_message
-from node.engine.requests.reply import CommandError
 from node.engine.requests.withheld_channels import topic_of
 
 cdef enum:
@@ -37,15 +37,14 @@ cdef class Subscription:
 
 
 cdef class Change:
-    """A command that subscribes or unsubscribes, until it is answered."""
+    """A run of commands that subscribe or unsubscribe, until it is answered."""
 
     cdef readonly Client client
     cdef readonly bint adds
     cdef readonly int64_t begun_ms
     cdef readonly list subscriptions  # those that it adds or removes
     cdef readonly set awaited  # the nodes that have yet to confirm it. None stands for the owner of a slot that has none
-    cdef int kind
-    cdef list names  # its arguments
+    cdef SubscriptionRun run
     cdef set topics  # those of its subscriptions, which decide the nodes that are told of it
     cdef set confirmed  # the connections on which it is in force
     cdef list held  # the messages that must not overtake its reply; None: there are none
@@ -60,12 +59,11 @@ cdef class Change:
             self.held_bytes += len(message)
 
 
-cdef Change _new_change(Client client, bint adds, int kind, list names, list subscriptions):
+cdef Change _new_change(Client client, SubscriptionRun run, list subscriptions):
     cdef Change change = Change.__new__(Change)
     change.client = client
-    change.adds = adds
-    change.kind = kind
-    change.names = names
+    change.adds = not run.removed
+    change.run = run
     change.subscriptions = subscriptions
     change.begun_ms = client.engine.monotonic_ms
     change.confirmed = set()
@@ -123,33 +121,26 @@ cdef class SubscriptionChanges:
 
     # --------------------------------------------------------------------------------------------- clients
 
-    def subscribe(self, Client client not None, int kind, list names not None, list former not None):
-        """Answers the blocked client when the subscriptions are in force at the nodes.
-
-        Args:
-            former: those that have its subscriptions from before a login as another user.
-        """
-        cdef Change change = _new_change(client, True, kind, names, [])
+    def subscribe(self, Client client not None, SubscriptionRun run not None):
+        """Answers the blocked client when the subscriptions are in force at the nodes."""
+        cdef Change change = _new_change(client, run, [])
         cdef Subscription added
-        for name in names if len(names) == 1 else dict.fromkeys(names):
-            if self._has(client, kind, name) or _any_has(former, client, kind, name):
-                continue
-
+        for name in run.added:
             added = Subscription.__new__(Subscription)
-            added.kind = kind
+            added.kind = run.kind
             added.name = name
             added.receiver = partial(Change.hold, change)
-            (<dict> (<dict> self.receivers[kind]).setdefault(added.name, {}))[added.receiver] = None
+            (<dict> (<dict> self.receivers[run.kind]).setdefault(added.name, {}))[added.receiver] = None
             change.subscriptions.append(added)
         self._begin(change)
 
-    def unsubscribe(self, Client client not None, int kind, list names not None):
-        """Answers the blocked client after the earlier messages. Without names, it ends all of this kind."""
-        self._begin(_new_change(client, False, kind, names, self._take(client, kind, names)))
+    def unsubscribe(self, Client client not None, SubscriptionRun run not None):
+        """Answers the blocked client after the earlier messages."""
+        self._begin(_new_change(client, run, self._take(client, run)))
 
-    def drop(self, Client client not None, int kind, list names not None):
+    def drop(self, Client client not None, SubscriptionRun run not None):
         """Like `unsubscribe`, at once and without a reply."""
-        self._withdraw(self._take(client, kind, names))
+        self._withdraw(self._take(client, run))
 
     def serves(self, Client client not None):
         """Whether it has a subscription of this client."""
@@ -167,15 +158,11 @@ cdef class SubscriptionChanges:
         if ended:
             self._withdraw(ended)
 
-    cdef bint _has(self, Client client, int kind, bytes name) except -1:
-        cdef dict known = self.confirmed.get(client)
-        return known is not None and (kind, name) in known
-
-    cdef list _take(self, Client client, int kind, list names):
+    cdef list _take(self, Client client, SubscriptionRun run):
         cdef dict known = self.confirmed.get(client)
         if known is None:
             return []
-        keys = [(kind, name) for name in names] or [key for key in known if key[0] == kind]
+        keys = [(run.kind, name) for name in run.removed]
         return [known.pop(key) for key in keys if key in known]
 
     # --------------------------------------------------------------------------------------------- changes
@@ -187,7 +174,7 @@ cdef class SubscriptionChanges:
             return self._confirm(change)
 
         done = partial(SubscriptionChanges.on_reply, self, change)
-        change.topics = self._tell_nodes(change.kind, change.subscriptions, 1 if change.adds else -1, done)
+        change.topics = self._tell_nodes(change.run.kind, change.subscriptions, 1 if change.adds else -1, done)
         self.review(change)
         return 0
 
@@ -209,7 +196,7 @@ cdef class SubscriptionChanges:
     cdef set _sources_of(self, Change change):
         if not change.adds:
             return set()
-        if change.kind != SHARD_CHANNELS:
+        if change.run.kind != SHARD_CHANNELS:
             return {self._source}
         return {self.routes.owner(each.slot) for each in change.subscriptions}
 
@@ -225,28 +212,28 @@ cdef class SubscriptionChanges:
             self._confirm(change)
 
     cdef int _confirm(self, Change change) except -1:
-        own = self.engine.observer.pubsub
+        cdef bytes refusal = change.run.refusal(change.client)
+        if refusal is not None and change.adds:
+            self.refuse(change, refusal)
+            return 0
+
+        change.run.answer(change.client, refusal)
         if change.adds:
-            try:
-                own.subscribe(change.client, change.kind, change.names)
-            except CommandError as error:
-                self.refuse(change, b"-%b\r\n" % error.failure.text)
-                return 0
             self._begin_receiving(change)
         else:
             self._stop_receiving(change.subscriptions)
-            own.unsubscribe(change.client, change.kind, change.names)
-        return self._answer(change.client, b"")
+        return self._finish(change.client)
 
     def refuse(self, Change change not None, bytes error not None):
         """Takes back a change that adds subscriptions, and answers with this error."""
         self._withdraw(change.subscriptions)
         change.subscriptions = []
-        self._answer(change.client, error)
+        change.run.answer(change.client, error)
+        self._finish(change.client)
 
-    cdef int _answer(self, Client client, bytes reply) except -1:
+    cdef int _finish(self, Client client) except -1:
         del self.changes[client]
-        client.finish(reply)
+        client.finish(b"")
         self._on_answered(client)
         return 0
 
@@ -306,11 +293,3 @@ cdef class SubscriptionChanges:
             if _wants(uplink, topics):
                 uplink.send(for_all or self.commands_for(uplink, kind, changed), done)
         return topics
-
-
-cdef bint _any_has(list former, Client client, int kind, bytes name) except -1:
-    cdef SubscriptionChanges each
-    for each in former:
-        if each._has(client, kind, name):
-            return True
-    return False

@@ -46,6 +46,7 @@ from node.engine.requests.resp cimport (
     resp_line,
 )
 from node.engine.requests.replies cimport REPLIES_OFF, REPLIES_ON
+from node.engine.requests.router_tries cimport concerns_try, dispatch_try, skips_requests
 from node.engine.requests.routers cimport fence, is_router
 from node.engine.requests.routing cimport ROUTE_SECURE
 from node.engine.memory.span cimport Span, int64_to_bytes, same_short, span_bytes, span_of
@@ -121,7 +122,7 @@ cdef inline int _run_request(Session session, Command command, Py_ssize_t len_by
     if has_modes and session.user.rate_limit is not None and command_must_wait(session, command):
         return STALLED
 
-    if _admit_size(session, command, len_bytes) and dispatch_command(session, command, has_modes) == STALLED:
+    if _admit_size(session, command, len_bytes) and _dispatch(session, command, has_modes) == STALLED:
         return STALLED
 
     note_taken(session)
@@ -132,6 +133,12 @@ cdef inline int _run_request(Session session, Command command, Py_ssize_t len_by
     elif <uint64_t> (len_bytes + reply_bytes) >= session.engine.measured_bytes:
         session.measured(command, len_bytes, reply_bytes)
     return DISPATCHED
+
+
+cdef inline int _dispatch(Session session, Command command, bint has_modes) except -1:
+    if has_modes and concerns_try(session, command):
+        return dispatch_try(session, command)
+    return dispatch_command(session, command, has_modes)
 
 
 # Returns False after it has refused the request.
@@ -175,7 +182,7 @@ cdef int _serve_waiters(Session session, int *command_budget) except -1:
 
 
 cdef inline bint _has_modes(Session session, KeyPrefix batch_prefix) noexcept:
-    return has_any_mode(session) or session.key_prefix is not batch_prefix
+    return has_any_mode(session) or session.key_prefix is not batch_prefix or skips_requests(session)
 
 
 # Finds each command's row and its first key.

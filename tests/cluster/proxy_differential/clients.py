@@ -12,13 +12,14 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from itertools import product
 
+from node.engine.proxy.pipeline import NOT_EXECUTED
 from tests.cluster.proxy_differential.dialects import Binary, Key, Resp, Text, Unit
 from tests.support.protocol import Incomplete
 from tests.support.waiting import wait_until
 
 DEADLINE_S = 90
 UNITS_MAX = 9
-NOT_RUN = (b"CLUSTERDOWN", b"NOREPLICAS", b"TRYAGAIN not answered")
+NOT_RUN = (b"CLUSTERDOWN", b"NOREPLICAS", b"TRYAGAIN not answered", NOT_EXECUTED[1:])
 
 Dialect = Resp | Text | Binary
 Replies = list[list[bytes] | None]  # of each unit; None if the connection ended first

@@ -20,7 +20,13 @@ SCRIPT = "redis.call('APPEND', KEYS[1], ARGV[1]) return redis.call('INCR', KEYS[
 KEYLESS = (
     *("PING", "PING a b", "ECHO text", "UNWATCH", "CLIENT GETNAME", "ACL WHOAMI", "COMMAND GETKEYS GET k"),
     *(f"SCRIPT EXISTS {'0' * 40}", "SCRIPT LOAD return(1)", "PUBSUB NUMSUB nobody", "KEYS nothing"),
+    *("CLIENT GETREDIR", "CLIENT TRACKINGINFO", "CLIENT TRACKING OFF", "WAIT 0 0"),
+    *("SUBSCRIBE a|UNSUBSCRIBE a", "PSUBSCRIBE a|PSUBSCRIBE b|PUNSUBSCRIBE b|PUNSUBSCRIBE"),
+    *("SUBSCRIBE a|SUBSCRIBE b|PING|UNSUBSCRIBE a|SUBSCRIBE a|UNSUBSCRIBE b|UNSUBSCRIBE", "SUNSUBSCRIBE"),
 )
+WAITS = ("BLPOP l0 0.002", "BLMOVE l0 l1 LEFT RIGHT 0.002", "BZPOPMIN z0 0.002", "BLPOP l0 -1")
+# A worker's pipeline. Most of its pops find a job, and nothing behind the others may run early or twice.
+JOBS = (*WAITS, *WAITS[:2], *("RPUSH l0 V V", "ZADD z0 3 M") * 2, "LLEN l0", "INCR n0", "BLPOP n0 0.002")
 READERS = {"s": "GET", "n": "GET", "p": "GET", "l": "LRANGE", "h": "HGETALL", "e": "SMEMBERS", "z": "ZRANGE"}
 
 Key = tuple[int, str]  # with its database
@@ -62,6 +68,7 @@ class Resp:
     def __init__(self, chance: Random) -> None:
         self.chance, self.prefix, self.serial = chance, "", 0
         self._select_share = chance.choice((0, 0.3))
+        self._job_tags: list[str] = []  # of the next requests, which are among JOBS
         self.reset()
 
     def reset(self) -> None:
@@ -103,6 +110,12 @@ class Resp:
 
     def unit(self, *, may_wait: bool) -> Unit:
         chance, keys, tag = self.chance, [], self.chance.choice(TAGS)
+        if may_wait and not self._job_tags and chance.random() < 0.03:
+            self._job_tags = chance.choices((tag, tag, tag, *TAGS), k=8)
+        if may_wait and self._job_tags:
+            tag = self._job_tags.pop()
+            line = self._fill(chance.choice(JOBS), lambda: tag, keys)
+            return Unit(command(line), [line.split()[0].lower()], keys)
         if chance.random() < self._select_share:
             return self._select()
 
@@ -116,15 +129,14 @@ class Resp:
         if kind < 0.19:
             lines = [chance.choice(("FLUSHDB 1", "FLUSHALL NOW", "SELECT x", "SCAN x", "EXEC", "DISCARD"))]
         elif kind < 0.24 and may_wait:
-            waits = ("BLPOP l0 0.002", "BLMOVE l0 l1 LEFT RIGHT 0.002", "BZPOPMIN z0 0.002", "BLPOP l0 -1")
-            lines = [self._fill(chance.choice(waits), lambda: tag, keys)]
+            lines = [self._fill(chance.choice(WAITS), lambda: tag, keys)]
         elif kind < 0.36:
             queued = [self._line(tag, keys) for _ in range(chance.randint(1, 4))]
             lines = ["MULTI", *queued, "DISCARD" if chance.random() < 0.1 else "EXEC"]
             if may_wait and chance.random() < 0.3:
                 lines.insert(0, self._fill("WATCH s0", lambda: tag, keys))
-        elif kind < 0.44:
-            lines = [chance.choice(KEYLESS)]
+        elif kind < 0.47:
+            lines = chance.choice(KEYLESS).split("|")
         else:
             lines = [self._line(tag, keys)]
         names = [line.split()[0].lower() for line in lines]
@@ -205,7 +217,7 @@ class Resp:
                 for queued in unit.names[unit.names.index("multi") + 1 : -1]:
                     items.append(plain(queued, reply[at : (at := reply_end(reply, at))]))
                 return items
-            return reply[:1] if name == "hello" else reply
+            return reply[:1] if name in ("hello", "wait") else reply  # the peer has no replica
 
         return [plain(name, reply) for name, reply in zip(unit.names, replies, strict=True)]
 

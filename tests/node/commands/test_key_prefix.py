@@ -110,3 +110,22 @@ def test_replicas_are_told_the_whole_names(ours: Ours) -> None:
     reported = ours.engine.effects.read(begin, 1 << 16)
     assert reported.count(b"{app}:a") == 2
     assert b"FLUSHDB" not in reported
+
+
+def test_each_request_of_a_pipeline_gets_the_prefix_that_is_in_force(ours: Ours) -> None:
+    """A batch gets its prefix before its first command runs, as far as its keys fit."""
+    long_name = b"k" * 5_000
+    ours.call(b"CLIENT", b"PREFIX", b"{a}:")
+    writes = [
+        [b"INCR", b"n"],
+        [b"MSET", b"x", b"1", b"y", b"1"],
+        *[[b"INCR", long_name]] * 2,
+        [b"INCR", b"n"],
+    ]
+    changes = [[b"CLIENT", b"PREFIX", b"{bb}:"], [b"RESET"], [b"CLIENT", b"PREFIX", b"{a}:"]]
+    ours.pipeline([*writes, *(each for change in changes for each in (change, *writes)), [b"RESET"]])
+
+    assert ours.value(b"DBSIZE") == 12
+    for prefix, count in ((b"{a}:", b"4"), (b"{bb}:", b"2"), (b"", b"2")):
+        names = [prefix + each for each in (b"n", long_name, b"y")]
+        assert ours.value(b"MGET", *names) == [count, count, b"1"]

@@ -49,6 +49,23 @@ async def test_a_count_on_idle_connections_starts_no_task(shards, monkeypatch):
     assert [await client("WAIT 1 0"), await client("WAIT 1 0")] == [1, 1]
 
 
+@pytest.mark.parametrize(
+    ("lines", "count"),
+    [
+        ("SET s 1|WAIT 0 0", 0),
+        ("WAIT 1 0|WAIT 1 0|WAIT 1 0", 1),
+        ("WAIT 1 0|SET s 1|WAIT 1 0", 2),
+        ("WAIT 2 1|WAIT 2 1", 2),
+    ],
+)
+async def test_a_pipeline_asks_only_for_the_counts_that_it_cannot_know(shards, lines, count):
+    client = await shards.client("SET s 1")
+    for _ in range(2):  # a later request may find another count
+        shards.a.asked.clear()
+        await client(*lines.split("|"))
+        assert len(shards.a.asked) == count
+
+
 async def test_a_shard_counts_until_its_writes_have_as_many_copies_as_are_asked_for(shards):
     shards.b.counts = [2]
     client = await shards.client("SET s 1", "WAIT 1 0")

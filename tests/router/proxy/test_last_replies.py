@@ -53,7 +53,7 @@ async def test_a_dismissed_client_gets_its_replies_and_runs_nothing_more(shards)
     client = await shards.client("GET t")
     session = shards.session_of(client)
     shards.b.otherwise = b":1\r\n"
-    assert session.feed(b"INCR t\r\nCLIENT INFO\r\nINCR t\r\n") == b""
+    assert session.feed(b"INCR t\r\nTIME\r\nINCR t\r\n") == b""
 
     shards.router.pump.dismiss(session, "a test")
 

@@ -344,8 +344,8 @@ async def test_idle_node_connections_expire(cluster, monkeypatch):
     await cluster.outcome()
     sessions = cluster.router.pump.sessions
     before = len(sessions)
-    await cluster.send("|".join(["BLPOP k 0|SUBSCRIBE c|UNSUBSCRIBE c"] * 2))
-    await cluster.outcome(6)
+    await cluster.send("|".join(["BLPOP k 0|SUBSCRIBE c|PING|UNSUBSCRIBE c"] * 2))
+    await cluster.outcome(8)
     assert len(sessions) == before + 2
     for module in ("spare_connections", "client_state"):
         monkeypatch.setattr(f"router.proxy.{module}.IDLE_MS", 0)

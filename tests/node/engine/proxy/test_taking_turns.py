@@ -102,9 +102,14 @@ def test_client_caching_goes_with_the_next_transaction_only(nodes):
 
 
 @pytest.mark.parametrize(("before", "waits"), [(f"GET {A}", False), (f"INCR {A}", True)])
-@pytest.mark.parametrize("line", ["COMMAND GETKEYS GET k", "DBSIZE"])
-def test_a_question_passes_reads_but_no_write(nodes, line, before, waits):
-    nodes.client().feed(encoded(f"{before}|{line}|GET {B}"))
+def test_a_question_about_data_passes_reads_but_no_write(nodes, before, waits):
+    nodes.client().feed(encoded(f"{before}|DBSIZE|GET {B}"))
+    assert (b"GET" not in sent(nodes)[1]) == waits
+
+
+@pytest.mark.parametrize(("line", "waits"), [("COMMAND GETKEYS GET k", False), ("TIME", True)])
+def test_of_the_routers_own_answers_only_the_time_awaits_a_write(nodes, line, waits):
+    nodes.client().feed(encoded(f"INCR {A}|{line}|GET {B}"))
     assert (b"GET" not in sent(nodes)[1]) == waits
 
 
