@@ -13,6 +13,7 @@ from typing import Final
 from node.command_table import CommandSpec
 from node.commands import commands_by_name
 from node.engine.proxy.forwarding import Client
+from node.engine.proxy.gathering import Unjoined
 from router.proxy import all_keys, fan_out, slot_commands
 from router.proxy.batches import Batches
 from router.proxy.command_routing import rule_of
@@ -50,8 +51,11 @@ def _by_row(spec: CommandSpec) -> Gatherer | None:
 
     join = fan_out.JOINS[name]
     if join is None:
-        return _ask_any
-    return partial(all_keys.gather if "keyspace" in spec.categories else _ask_all, join)
+        return Unjoined(_ask_any, uses_all_keys=False)
+
+    uses_all_keys = "keyspace" in spec.categories
+    gatherer = partial(all_keys.gather if uses_all_keys else _ask_all, join)
+    return gatherer if name == "summed_namespaces" else Unjoined(gatherer, uses_all_keys)
 
 
 def _ask_any(client: Client, _words: list[bytes]) -> bool:

@@ -1,4 +1,12 @@
+from collections.abc import Callable
 from typing import final
+
+from node.engine.proxy.forwarding import Client
+
+@final
+class Unjoined:
+    def __init__(self, gatherer: Callable[[Client, list[bytes]], bool], uses_all_keys: bool) -> None: ...
+    def __call__(self, client: Client, words: list[bytes]) -> bool: ...
 
 @final
 class Patience:

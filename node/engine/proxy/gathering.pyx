@@ -33,7 +33,37 @@ cdef int try_gatherer(Pipeline client, Command command) except -1:
         return client._wait_for_replies(0)
     if client._may_ask() == WAITS:
         return WAITS
+    if type(gatherer) is Unjoined and _ask_directly(client, (<Unjoined> gatherer).uses_all_keys):
+        return TAKEN
     return TAKEN if gatherer(client, client.arguments()) else ALONE
+
+
+@cython.final
+cdef class Unjoined:
+    """The gatherer of a question that needs no join if one primary has the whole answer. Python is then left out."""
+
+    cdef object gatherer
+    cdef bint uses_all_keys
+
+    def __cinit__(self, gatherer, bint uses_all_keys):
+        self.gatherer = gatherer
+        self.uses_all_keys = uses_all_keys
+
+    def __call__(self, client, words):
+        return self.gatherer(client, words)
+
+
+# Returns False unless one primary has the answer, and room for the question.
+cdef bint _ask_directly(Pipeline client, bint uses_all_keys) except -1:
+    cdef int slot = client.home if uses_all_keys else 0 if len(client.pool.backends) == 1 else -1
+    cdef Backend backend = None if slot < 0 else client.pool.find(slot, False, client)
+    if backend is None or backend.is_full():
+        return False
+
+    cdef Span question = _take_place(client)
+    client.requests[(client.next - 1) & (client.room - 1)].slot = slot
+    backend.put(client, client.next - 1, False, question)
+    return True
 
 
 cdef bint gather(Pipeline client, object slots, object join, object requests, int reply_count, object patience) except -1:
