@@ -35,7 +35,7 @@ from node.engine.data.survey import (
     whole_average_ttl_ms,
 )
 from node.engine.memory.checkpoints import is_halted, is_write_halted
-from node.engine.memory.resident import resident_bytes
+from node.engine.memory.resident import resident_bytes as resident_now_bytes
 from node.engine.requests.pubsub import BY_WORD
 from node.engine.requests.queries import QUERIES
 
@@ -238,7 +238,7 @@ def write_memory(node, Lines lines not None, int64_t set_aside_bytes, tuple acco
     """`set_aside_bytes` is for `budget_accounts`, and `account_names` has the field of each account."""
     cdef Engine engine = <Engine?> node.engine
     cdef Outflow pump = <Outflow?> node.pump
-    cdef int64_t resident = resident_bytes()
+    cdef int64_t resident = resident_now_bytes()
     cdef Py_ssize_t index
     counts = pump.census.count()
     _add_memory_use(node, lines, _memory_account(node, resident, counts))
