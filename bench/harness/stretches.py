@@ -1,6 +1,6 @@
 """How long a server's thread works without a poll of its clients, as stretches.c records it.
 
-A stretch is processor time, so it does not grow while the machine runs something else.
+A stretch is processor time, so it leaves out the time in which the machine runs something else.
 """
 
 from array import array
