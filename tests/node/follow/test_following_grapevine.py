@@ -49,8 +49,8 @@ async def test_a_second_region_copies_everything_takes_over_and_is_followed(nurs
     await new.caught_up()
     assert new.digest() == old.digest()
     assert (await ask(new.address, "GET", "early"), await ask(new.address, "FCALL_RO", "f", 0)) == (None, 7)
-    refusal = await ask(new.address, "SET", "k", 1)
-    assert refusal.text.endswith("write to old.example:6379 [cause=writes-elsewhere]")
+    refused = await ask(new.address, "SET", "k", 1)
+    assert refused.text.endswith("write to old.example:6379 [cause=writes-elsewhere]")
     links = [link for each in new.statuses() for link in each.links]
     assert 3 * sum(link.wire_bytes for link in links) < sum(link.data_bytes for link in links)
     assert await call(old.address, "WAIT 1 1") == 0
