@@ -373,15 +373,18 @@ def eviction_part(data: Data) -> Part:
         "A cache-aside client replays traces against three shards with a replica each. Every cluster has the"
         " same memory beyond what it uses when empty, for about 1/50 or 1/5 of the objects."
         + (f" The peers hold {min(shares):.0%} to {max(shares):.0%} as many keys." if shares else ""),
+        "Each column names its `allkeys-` policy, none of which is a default.",
         "The peers' LRU counts seconds, which is coarse for a replay at full speed. So *exact lru* is a model"
         " with a perfect order, and as many keys as the cluster that holds the most.",
         "",
         *_ratio_table({**data["hit_ratios"], "**mean**": _means(data["hit_ratios"])}),
         "![hit ratios](results/eviction.svg)",
         "",
-        " ".join([f"A trace has up to {requests_max:,} requests.", *authors]),
+        f"The replay takes up to {requests_max:,} requests from the start of each trace."
+        " [Benchmarking](../internals/benchmarking.md#hit-ratios) has the command and the traces' source.",
+        *authors,
         "",
-        f"The mean in other shapes with equal memory, without replicas, on the first"
+        f"The mean in other topologies with equal memory, without replicas, on the first"
         f" {data['shape_requests']:,} requests. The last has half of its keys under one hash tag.",
         "",
         *_ratio_table({"hits": _means(data["shapes"]), "hits in RAM, with tiering": _means(data["tiering"])}),
