@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Protocol
 
-from trio.lowlevel import RunVar, cancel_shielded_checkpoint
+from trio.lowlevel import RunVar, checkpoint, checkpoint_if_cancelled
 
 
 class Clients(Protocol):
@@ -49,10 +49,12 @@ async def serve_waiting_clients() -> None:
     """Await it only where any other `await` could stand: a request may read or change anything.
 
     If a request halts, this is a checkpoint. So a task that halts hold (node/halting.py) goes on only after
-    the request has ended.
+    the request has ended. As after a sleep, a task that a request has cancelled does not go on at all.
     """
     for clients in _OFFERED.get():
         if clients.are_waiting():
             clients.serve_waiting()
             if clients.halted:
-                await cancel_shielded_checkpoint()
+                await checkpoint()
+            else:
+                await checkpoint_if_cancelled()

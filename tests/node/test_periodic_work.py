@@ -5,6 +5,7 @@ import time
 from contextlib import asynccontextmanager
 from itertools import count
 
+import pytest
 import trio
 
 from client.resp import encode_command
@@ -96,6 +97,25 @@ async def test_a_request_that_halts_holds_the_task_that_serves_it():
 
         served.send("note")
         assert not clients_are_waiting()  # the tasks that have waited go first
+
+
+@pytest.mark.parametrize("halts", [False, True])
+async def test_a_task_takes_no_further_step_after_it_has_served_the_request_that_cancels_it(halts):
+    """As SHUTDOWN ABORT does. The next step of a shutdown would pause the writes for ever."""
+    served, scope = Served(), trio.CancelScope()
+
+    def abort():
+        if halts:
+            served.halt_thrice()
+        scope.cancel()
+
+    served.command("abort", abort)
+    async with served.running():
+        with scope:
+            served.send("abort")
+            await serve_waiting_clients()
+            served.events.append("next step")
+        assert (served.events, is_halted()) == (["abort"], False)
 
 
 async def test_busy_clients_cannot_keep_a_task_from_its_work():
