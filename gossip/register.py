@@ -210,14 +210,17 @@ class Registers:
         }
 
     def settled_version(self, register: str) -> int | None:
-        """The version of the decided value that we know, or 0. None if our voter has accepted a newer one."""
+        """The version of the decided value that we know, or 0.
+
+        None if a newer one may be decided without anybody asking again: our voter has accepted it, we are
+        proposing, or our requests to accept it may still be on their way.
+        """
         decided = self.decided.get(register)
         version = 0 if decided is None else decided.version
         ledger = self.acceptor.ledgers.get(register)
-        is_overtaken = (
-            ledger is not None and ledger.accepted is not None and ledger.accepted.version > version
-        )
-        return None if is_overtaken else version
+        accepted = 0 if ledger is None or ledger.accepted is None else ledger.accepted.version
+        is_open = register in self._active or max(accepted, self._unconfirmed.get(register, 0)) > version
+        return None if is_open else version
 
     def wake_ms(self) -> int | None:
         """When to call `tick` next; None if no proposal is running."""

@@ -92,7 +92,8 @@ async def is_unchanged(
     """Whether every member confirms that these registers stand as our topology shows them at the call.
 
     Then a change to their present values needs no vote. A newer value, whether decided or only about to be,
-    has been accepted by some voter, or the voters have changed. Every voter denies both.
+    has been accepted by some voter, or its proposer has sent it, or the voters have changed. Every member
+    denies all three.
 
     Args:
         parameters: every other member must also use the cluster's setting of these.

@@ -127,6 +127,19 @@ def test_the_same_value_at_the_proxy_is_decided_again_only_if_a_member_has_anoth
         shared(proxy, "RESET", "slowlog-max-len")
 
 
+def test_the_same_value_at_the_proxy_needs_the_permission_too(cluster: LocalCluster) -> None:
+    proxy = cluster.node(cluster.router_port, decode_responses=True)
+    try:
+        proxy.execute_command("ACL", "SETUSER", "limited", "on", ">secret", "+@all", "-config|set")
+        assert proxy.config_set("slowlog-max-len", "77")
+        limited = cluster.node(cluster.router_port, username="limited", password="secret")
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            limited.config_set("slowlog-max-len", "77")
+    finally:
+        shared(proxy, "RESET", "slowlog-max-len")
+        proxy.acl_deluser("limited")
+
+
 @pytest.mark.long
 def test_the_command_sets_shows_and_resets_and_status_finds_a_local_value(cluster: LocalCluster) -> None:
     assert config(cluster, "set", "TIMEOUT", "500", "slowlog-log-slower-than", "-1")[0] == 0

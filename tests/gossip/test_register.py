@@ -455,6 +455,38 @@ def test_a_stopped_proposal_ends_with_its_time_or_when_it_is_cancelled() -> None
     assert world.history == {}
 
 
+@pytest.mark.parametrize("accepts_sent", [False, True])
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_register_is_not_settled_while_a_change_can_still_arrive(
+    accepts_sent: bool, is_cancelled: bool
+) -> None:
+    """Otherwise the old value would be confirmed without a vote, and then lose to that change."""
+    world = World(1, 4, voters=3)
+    proposer = world.ids[3]
+
+    def versions() -> set[int | None]:
+        return {registers.settled_version("r") for registers in world.up.values()}
+
+    world.settle(world.propose(proposer, "old"))
+    world.run_until(lambda: not world.heap)
+    world.gossip(proposer)
+    assert versions() == {1}
+
+    _, _, number = key = world.propose(proposer, "late", stops=True)
+    world.run_until(lambda: key in world.half_way and not world.heap)
+    if accepts_sent:
+        world.go_on(key)
+    if is_cancelled:
+        world.perform(proposer, world.up[proposer].cancel(number, world.now_ms))
+    assert versions() == ({1} if is_cancelled and not accepts_sent else {1, None})
+
+    # The vote that follows shuts out the late requests, and settles the register for the next time.
+    world.perform(proposer, world.up[proposer].cancel(number, world.now_ms))
+    world.heap.clear()
+    world.settle(world.propose(proposer, "old"))
+    assert versions() == {1}
+
+
 def test_change_function_refusal_is_not_applied() -> None:
     world = World(2, 3)
 
