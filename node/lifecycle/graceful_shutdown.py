@@ -95,7 +95,8 @@ class Departure:
         try:
             await self._confirm_writes()
         finally:
-            self._replication.freeze()  # or our primary could hand the shard to us while we wait
+            if self._replication.ending:  # not after SHUTDOWN ABORT, which has resumed replication
+                self._replication.freeze()  # or our primary could hand the shard to us while we wait
 
         if is_replica:
             await self._shard_role.background_jobs.within(GIVE_AWAY_MS, self._until_voted(self._shard_role))

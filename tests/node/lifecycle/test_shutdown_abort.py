@@ -4,6 +4,7 @@ import trio
 
 from client.resp import ErrorReply
 from node.engine.memory.checkpoints import is_halted
+from tests.node.follow.clusters import start_ours
 from tests.support import waiting
 from tests.support.in_process import call, start_node
 
@@ -104,6 +105,34 @@ async def test_an_abort_during_a_long_script_ends_the_pause_after_it(nursery, tm
 
     assert replies["abort"] == b"OK"
     assert await call(address, "SET k 1") == b"OK"
+
+
+async def test_a_replica_that_has_asked_to_leave_its_quorum_follows_again(nursery, tmp_path, monkeypatch):
+    cluster = await start_ours(nursery, tmp_path, 1, "write-durability=quorum", replica=True)
+    replica = cluster.nodes[1]
+    await waiting.until(lambda: replica.cluster.election.shard.quorum)
+    replicator, has_aborted = replica.replication.replicator, trio.Event()
+    ask_to_leave = replicator.ask_to_leave
+
+    async def abort() -> None:
+        assert replica.abort_stop()
+        has_aborted.set()
+
+    def ask_and_abort() -> None:
+        ask_to_leave()
+        nursery.start_soon(abort)  # before the primary can answer
+
+    monkeypatch.setattr(replicator, "ask_to_leave", ask_and_abort)
+    replica.stop_at_signal("SIGTERM", False)
+    await has_aborted.wait()
+    assert await call(cluster.addresses[1], "PING") == b"PONG"
+    assert not replica.replication.ending
+
+    async def has_written() -> bool:
+        return await call(cluster.address, "SET k 1") == b"OK"
+
+    await waiting.until(has_written)
+    await waiting.until(replica.replication.copy.has_keys)
 
 
 class Replica:
