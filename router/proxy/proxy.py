@@ -19,7 +19,7 @@ node/cluster/election.py says what a failover does to acknowledged writes.
    request also refuses those behind it for that slot (routers.pyx), and the router takes no new one from the
    client until it has resent them. Requests on old routes are answered before any takes a new route.
    A transaction counts as one request. Behind SELECT, a request stays on the connection of those ahead of it
-   (selection.pyx). No write behind a blocking command runs before that has its reply (tried_pops.pyx).
+   (selection.pyx). No request behind a blocking command runs before that has its reply (tried_pops.pyx).
    A read that goes to a replica or to a hot key's copy has no order with the client's writes.
      tests/node/engine/proxy/test_forwarding.py
        test_whatever_happens_each_client_sees_one_server

@@ -1,16 +1,11 @@
 """The replies that the router knows without a node, for commands that otherwise run alone.
 
-    WAIT for no copy, right behind a write     no replica has confirmed that write yet, as in Redis
     WAIT again, without a write in between     the last count, if this request had arrived by then
     a question about tracking, or a setting    what Python has answered before (router/proxy/connection_commands.py)
     that is in force already
+
+Rejected: 0 for a WAIT for no copy right behind a write. That write may change nothing, and Redis then counts all its replicas.
 """
-
-from libc.stdint cimport int64_t
-
-from node.engine.memory.span cimport span_is, span_to_int64
-
-cdef int64_t TIMEOUT_MS_MAX = 10**12  # the node judges a larger one
 
 
 cdef bytes known_reply(Pipeline client, Publisher *publisher, Command command):
@@ -21,21 +16,7 @@ cdef bytes known_reply(Pipeline client, Publisher *publisher, Command command):
     rule = command.spec.proxy
     if rule == "connection":
         return client.pool.answers.get(tuple(client.arguments()))
-    if rule != "written_shards":
-        return None
-
-    if publisher.writes.end > client.first and _wants_no_copy(client):
-        return b":0\r\n" if client.argc == 3 else b"*2\r\n:0\r\n:0\r\n"
-    return _repeated_count(client)
-
-
-cdef bint _wants_no_copy(Pipeline client) noexcept:
-    cdef int64_t timeout_ms = 0
-    cdef int index
-    for index in range(1, client.argc - 1):
-        if not span_is(client.argv[index], "0"):
-            return False
-    return span_to_int64(client.argv[client.argc - 1], &timeout_ms) and 0 <= timeout_ms <= TIMEOUT_MS_MAX
+    return _repeated_count(client) if rule == "written_shards" else None
 
 
 cdef bytes _repeated_count(Pipeline client):

@@ -1,9 +1,7 @@
 """A blocking command in a pipeline mostly finds its job. So it is *tried* on the shared connection (requests/router_tries.pyx).
 
-Nothing behind it may take effect before it has its reply. So its *run* has only requests that can be taken back:
-
-    a blocking command or a write   if it has the same connection. The node skips these when a tried command has to wait, or fails
-    a read                          at any node. Its reply is dropped then
+Nothing behind it may take effect before it has its reply. Nor may a read run earlier, because it must see what the job's producer
+has written. So its *run* has only requests on the same connection. The node skips these when a tried command has to wait, or fails.
 
 The next request waits for the run's replies. What was skipped goes back into the client's input, and the pop then runs alone
 (blocking_commands.pyx). So does a pop that was refused, or not sent. The retries never send one, since it could block other clients.
@@ -122,14 +120,10 @@ cdef bint _send_behind(Pipeline client, Backend backend, Command command, Span r
         return False
 
     cdef int slot = -1 if command.flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE) else slot_of_keys(client, command)
-    cdef Backend found = None if slot < 0 else client.pool.find(slot, False, client)
-    if found is None or found.lanes is not None or found.is_full():
+    if slot < 0 or client.pool.find(slot, False, client) is not backend:
         return False
 
-    cdef bint blocks = routing == ROUTING_BLOCKING and can_block(client, command)
-    if found is not backend and (blocks or not _only_reads(command)):
-        return False
-    if not blocks:
+    if routing != ROUTING_BLOCKING or not can_block(client, command):
         return client._send_one(slot, _only_reads(command), raw) == TAKEN
     return is_permitted(client, command) and _send_tried(client, backend, command, slot, raw) == TAKEN
 

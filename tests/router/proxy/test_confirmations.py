@@ -52,7 +52,7 @@ async def test_a_count_on_idle_connections_starts_no_task(shards, monkeypatch):
 @pytest.mark.parametrize(
     ("lines", "count"),
     [
-        ("SET s 1|WAIT 0 0", 0),
+        ("SET s 1|WAIT 0 0", 1),
         ("WAIT 1 0|WAIT 1 0|WAIT 1 0", 1),
         ("WAIT 1 0|SET s 1|WAIT 1 0", 2),
         ("WAIT 2 1|WAIT 2 1", 2),
@@ -64,6 +64,14 @@ async def test_a_pipeline_asks_only_for_the_counts_that_it_cannot_know(shards, l
         shards.a.asked.clear()
         await client(*lines.split("|"))
         assert len(shards.a.asked) == count
+
+
+@pytest.mark.parametrize(("line", "count"), [("WAIT 0 0", 2), ("WAITAOF 0 0 0", [1, 2])])
+async def test_a_wait_for_no_copy_behind_a_write_has_the_nodes_count(shards, line, count):
+    """The write may change nothing. Redis then counts all its replicas."""
+    client = await shards.client("SET s 1")
+    shards.a.counts = [count]
+    assert await client("SET s 1 NX", line) == count
 
 
 async def test_a_shard_counts_until_its_writes_have_as_many_copies_as_are_asked_for(shards):

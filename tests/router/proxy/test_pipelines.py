@@ -25,6 +25,7 @@ pytestmark = pytest.mark.slow
 STOPS = {
     "a connection sends it once": "auth hello reset quit asking readonly readwrite client|prefix",
     "it takes a node connection of its own": "watch",
+    "only a node can count the copies, once the earlier writes have run": "wait waitaof",
     "it changes every shard": (
         "flushdb flushall invalidate script|flush function|delete function|flush function|load"
         " function|restore auditlog|delete-by-pattern"
@@ -126,7 +127,7 @@ async def test_each_command_of_the_table_joins_a_pipeline_or_has_a_reason(scene)
     assert stops <= {spec.name for spec in served}
 
     others = [spec for spec in served if spec.name not in stops]
-    assert {"blocking", "subscription", "written_shards", "connection"} <= set(map(rule_of, others))
+    assert {"blocking", "subscription", "connection"} <= set(map(rule_of, others))
     assert [spec.name for spec in others if not await goes_on(scene, spec)] == []
 
 

@@ -29,15 +29,17 @@ class Scene:
         return self.client.feed(b"") == b"" and [each for each, _ in self.nodes.aside] == [name]
 
 
-def test_a_write_at_another_node_awaits_the_pop_and_a_read_does_not() -> None:
-    scene = Scene(f"BLPOP {HERE} 0|GET {THERE}|DEL {HERE}|SET {THERE} 1")
-    assert scene.sent() == [f"ROUTER-TRY BLPOP {HERE} 0", f"DEL {HERE}", "ROUTER-TRY"]
-    assert scene.sent(1) == [f"GET {THERE}"]
+@pytest.mark.parametrize("line", [f"GET {THERE}", f"SET {THERE} 1", f"BLPOP {THERE} 0"])
+def test_a_request_for_another_node_awaits_the_pop(line: str) -> None:
+    """Even a read, which must see what the job's producer has written before the job."""
+    scene = Scene(f"BLPOP {HERE} 0|GET {HERE}|DEL {HERE}|{line}|PING")
+    assert scene.sent() == [f"ROUTER-TRY BLPOP {HERE} 0", f"GET {HERE}", f"DEL {HERE}", "ROUTER-TRY"]
+    assert scene.sent(1) == []
 
-    scene.nodes.backends[1].feed(b"$-1\r\n")
-    scene.backend.feed(b"+job\r\n:0\r\n" + OK)
+    scene.nodes.backends[1].tries = True
+    scene.backend.feed(b"+job\r\n$-1\r\n:0\r\n" + OK)
     assert scene.client.feed(b"") == b"+job\r\n$-1\r\n:0\r\n"
-    assert scene.sent(1) == [f"SET {THERE} 1"]
+    assert scene.sent(1)[0].endswith(line)
 
 
 def test_a_node_of_an_older_release_gets_no_try() -> None:
@@ -47,13 +49,10 @@ def test_a_node_of_an_older_release_gets_no_try() -> None:
 
 
 @pytest.mark.parametrize("pop", [SKIPPED, b"-MOVED 1 node:2\r\n"])
-@pytest.mark.parametrize("read", [b"$3\r\nold\r\n", b"-MOVED 2 node:2\r\n"])
-@pytest.mark.parametrize("is_read_first", [True, False])
-def test_a_run_that_is_skipped_is_taken_again(pop: bytes, read: bytes, is_read_first: bool) -> None:
-    scene = Scene(f"BLPOP {HERE} 0|GET {THERE}|DEL {HERE}")
-    assert len(scene.sent() + scene.sent(1)) == 4
-    for owner, replies in [(1, read), (0, pop + SKIPPED + OK)][:: 1 if is_read_first else -1]:
-        scene.nodes.backends[owner].feed(replies)
+def test_a_run_that_is_skipped_is_taken_again(pop: bytes) -> None:
+    scene = Scene(f"BLPOP {HERE} 0|GET {HERE}|DEL {HERE}")
+    assert len(scene.sent()) == 4
+    scene.backend.feed(pop + SKIPPED * 2 + OK)
 
     assert scene.runs_alone("blpop")
     assert scene.nodes.refused == []
@@ -61,8 +60,22 @@ def test_a_run_that_is_skipped_is_taken_again(pop: bytes, read: bytes, is_read_f
 
     scene.client.finish(b"+job\r\n")
     assert scene.client.feed(b"") == b"+job\r\n"
-    assert scene.sent(1) + scene.sent() == [f"GET {THERE}", f"DEL {HERE}"]
+    assert scene.sent() == [f"GET {HERE}", f"DEL {HERE}"]
     assert scene.client.command_count == 3
+
+
+def test_a_request_that_was_withdrawn_from_a_skipped_run_is_taken_once() -> None:
+    scene = Scene(f"BLPOP {HERE} 0|DEL {HERE}")
+    assert len(scene.sent()) == 3
+    scene.backend.withdraw_after(1)
+    scene.backend.feed(SKIPPED)
+
+    assert scene.runs_alone("blpop")
+    assert scene.client.to_resend() == []
+
+    scene.client.finish(b"+job\r\n")
+    assert scene.client.feed(b"") == b"+job\r\n"
+    assert scene.sent() == [f"DEL {HERE}"]
 
 
 def test_a_run_that_was_not_sent_is_taken_again() -> None:
