@@ -12,7 +12,10 @@ from cpython.object cimport PyObject
 from node.engine.memory.buf cimport buf_append
 from node.engine.requests.dispatch cimport DISPATCHED, STALLED, dispatch_command
 from node.engine.requests.engine cimport PAUSE_NONE
-from node.engine.requests.routers cimport is_router
+from node.engine.requests.routers cimport fence_refusal, is_router
+
+cdef enum:
+    TRIED_BYTES_MAX = 128 * 1024  # twice what a proxy tries. The limits on a request's size do not look into ROUTER-TRY
 
 cdef bytes SKIPPED = b"-SKIPPED a blocking command has to wait\r\n"
 
@@ -23,17 +26,29 @@ cdef int dispatch_try(Session session, Command command) except -1:
         return _end_run(session)
     if skips_requests(session):
         return _skip(session)
-    if not _may_try(session):
+    if not _may_try(session) or not _is_short(session):
         return dispatch_command(session, command, True)
 
     # A pop must not lie in a pause, where the node cannot see that its client leaves.
     if session.engine.pause_mode != PAUSE_NONE and session.engine.review_pauses() != PAUSE_NONE:
+        return _skip(session)
+
+    # It must not overtake a refused request. Only a cluster node would find its slot, so any fence counts.
+    if fence_refusal(session, True) is not None:
         return _skip(session)
     return _try(session, _unwrap(session))
 
 
 cdef bint _may_try(Session session) except -1:
     return type(session) is Session and is_router(session) and session.transaction is None
+
+
+cdef bint _is_short(Session session) noexcept:
+    cdef Py_ssize_t len_bytes = 0
+    cdef int index
+    for index in range(session.argc):
+        len_bytes += session.argv[index].len_bytes + 1
+    return len_bytes <= TRIED_BYTES_MAX
 
 
 # Leaves the tried command in argv, and returns its row; None if it has none.
