@@ -114,7 +114,7 @@ class PrimaryReports:
         if routes.owners is not self._owners:
             self._owners = routes.owners
             self.silent &= set(routes.owners)
-            self._run_at = {each: self._run_at[each] for each in routes.owners if each in self._run_at}
+            self._keep_runs(self._run_at)
             self._whole_at_s = {each: at_s for each, at_s in self._whole_at_s.items() if each in self._run_at}
 
         # A primary may fall silent at any time, so the sections that no client asks for must stay recent too.
@@ -127,6 +127,10 @@ class PrimaryReports:
             return names
         has_former = len(self._by_run) > len(self._run_at)
         return names | ({"server", "stats"} if has_former else {"server"})
+
+    def _keep_runs(self, run_at: dict[Address, bytes]) -> None:
+        """Keeps those of the owners, in their order. So all routers show the same `master_replid`."""
+        self._run_at = {each: run_at[each] for each in self._owners if each in run_at}
 
     async def refresh(self, routes: Callable[[], SlotOwners], names: frozenset[str], ask: Ask) -> None:
         """Updates these sections with replies to requests that are sent from now on."""
@@ -182,8 +186,8 @@ class PrimaryReports:
             self._whole_at_s.pop(address, None)
 
         self._by_run[run] = report | sections
-        if address in self._owners:
-            self._run_at[address] = run
+        if self._run_at.get(address) != run:
+            self._keep_runs(self._run_at | {address: run})
         self.silent.discard(address)
         if len(self._by_run) > len(self._run_at) + FORMER_PRIMARIES_MAX:
             del self._by_run[next(each for each in self._by_run if each not in self._run_at.values())]

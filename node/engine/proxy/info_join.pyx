@@ -4,7 +4,7 @@ It reads the text where it lies, because an object for each of a report's 200 fi
 """
 
 cimport cython
-from libc.stdint cimport int64_t, uint8_t
+from libc.stdint cimport INT64_MAX, int64_t, uint8_t
 from libc.stdlib cimport strtoll
 from libc.string cimport memchr, memcmp, memset, strlen
 
@@ -205,6 +205,8 @@ cdef inline void _add_value(Total *total, Rule rule, Span value) noexcept:
         total.number = min(total.number, number)
     elif rule == LARGEST:
         total.number = max(total.number, number)
+    elif number > 0 and total.number > INT64_MAX - number:  # a limit such as maxmemory may be that high at each primary
+        total.number = INT64_MAX
     else:
         total.number += number
 

@@ -10,7 +10,7 @@ from client.topology import Address, parse_fields
 from node.engine.data.database_layout import DatabaseLayout
 from node.engine.requests.steps import at_once
 from node.monitoring.info import collect_lines, section_names
-from router.proxy.info import WAIT_S, WHOLE_REPORT_LASTS_S, PrimaryReports
+from router.proxy.info import WAIT_S, WHOLE_REPORT_LASTS_S, PrimaryReports, request_for
 from router.proxy.slot_owners import SlotOwners
 from tests.support.oracle import Ours
 
@@ -70,6 +70,30 @@ async def test_the_primaries_are_added_up(shards, autojump_clock):
     assert found["cmdstat_get"].startswith("calls=4,")
     shards.run(0, "CONFIG SET maxmemory 0")
     assert (await shards.info())["maxmemory"] == 0
+
+
+async def test_a_sum_stops_at_the_largest_number(shards, autojump_clock):
+    """Clients read these fields as 64-bit integers."""
+    for slot in (0, 1):
+        shards.run(slot, f"CONFIG SET maxmemory {2**62}")
+    found = await shards.info("memory")
+    assert (found["maxmemory"], found["maxmemory_human"]) == (2**63 - 1, "8192.00P")
+
+
+async def test_routers_agree_whichever_primary_has_answered_first(shards, autojump_clock):
+    """A monitor at a shared port would take another replication id for a failover."""
+    for owner_ports in ((1, 2), (2, 1)):
+        routes = SlotOwners(tuple(Address("127.0.0.1", port) for port in owner_ports), slots=(0, 1))
+        reports = PrimaryReports(lambda *_: None)
+        names = reports.needed_for(routes, frozenset({"replication"}))
+        for port, node in enumerate(shards.nodes, 1):
+            reports.take(Address("127.0.0.1", port), names, node.feed(request_for(names)[0]))
+
+        sections = {"replication": b""}
+        layout = DatabaseLayout(16, frozenset({0}))
+        at_once(reports.apply_rules(sections, known={}, layout=layout, forwarded=set()))
+        first = shards.nodes[owner_ports[0] - 1]
+        assert parse_fields(sections["replication"])["master_replid"] == first.run_id
 
 
 async def test_only_info_asks_the_primaries_and_sees_each_change(shards, autojump_clock):
