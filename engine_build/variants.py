@@ -23,8 +23,9 @@ _EVERYWHERE: Final = (
     *(f"-Werror={name}" for name in _ERRORS),
 )
 _SANITIZERS: Final = "-fsanitize=address,undefined"
-# A module's initialization runs once, and optimizing it would take a quarter of the compiler's time.
-_PLAIN_INITIALIZATION: Final = '-DCYTHON_SMALL_CODE=__attribute__((cold,optimize("O0")))'
+# A module's initialization runs once, and optimizing it fully would take a fifth of the compiler's time.
+# O0 is quicker still, but its larger code would take 4 MB of each node's memory limit.
+_PLAIN_INITIALIZATION: Final = '-DCYTHON_SMALL_CODE=__attribute__((cold,optimize("Og")))'
 
 
 @dataclass(frozen=True)
