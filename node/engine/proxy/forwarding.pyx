@@ -460,7 +460,7 @@ cdef int _try_in_turn(Client client, Command command, int routing) except -1:
 
 
 cdef bint _answers_from_memory(Client client, Command command) except -1:
-    cdef bytes reply = known_reply(client, &client.publisher, command) if client._may_answer_ahead() else None
+    cdef bytes reply = known_reply(client, command) if client._may_answer_ahead() else None
     cdef Py_ssize_t mark = client.out.used_bytes
     if reply is None:
         return False

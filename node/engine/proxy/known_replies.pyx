@@ -8,7 +8,7 @@ Rejected: 0 for a WAIT for no copy right behind a write. That write may change n
 """
 
 
-cdef bytes known_reply(Pipeline client, Publisher *publisher, Command command):
+cdef bytes known_reply(Pipeline client, Command command):
     """The encoded reply to the command in argv; None if it is not known."""
     if client.lead is not None or client.is_redirected:
         return None
