@@ -152,12 +152,12 @@ def theirs(program: str, quick: bool) -> Iterator[Outage]:
             yield hurt(f"redis, node timeout {node_timeout_ms // 1000} s", plan, peer)
 
 
-HEAD: Final = f"{'':24}{'':16}{'rounds':>7}{'gap ms':>9}{'worst':>9}{'elsewhere':>11}{'missing':>9}"
+HEAD: Final = f"{'':26}{'':16}{'rounds':>7}{'gap ms':>9}{'worst':>9}{'elsewhere':>11}{'missing':>9}"
 
 
 def line(each: Outage) -> str:
     return (
-        f"{each.server:24}{each.fault:16}{each.rounds:7}{each.gap_median_ms:9.0f}{each.gap_worst_ms:9.0f}"
+        f"{each.server:26}{each.fault:16}{each.rounds:7}{each.gap_median_ms:9.0f}{each.gap_worst_ms:9.0f}"
         f"{each.elsewhere_worst_ms:11.0f}{each.missing:9}"
     )
 

@@ -1,8 +1,9 @@
 """The README's table: a few wins and losses as plain ratios. results.md has their intervals."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from bench.failover import FAST_REDIS
 from bench.harness.markdown import table
 from bench.harness.paired import to_better_peer
 from bench.shape_rows import kept_costs
@@ -26,8 +27,13 @@ MEMORY: Final = {
     "hash of 5 small fields": "a hash of five small fields",
     "16 B key, 16 B value": "a string of 16 bytes",
 }
-OUTAGES: Final = {"kill-primary": "a primary is killed", "freeze-primary": "a primary freezes"}
-FAST_REDIS: Final = "redis, node timeout 1 s"
+OUTAGES: Final = {
+    "outages": {"kill-primary": "a primary is killed, on one machine"},
+    "across_machines": {
+        "kill-primary": "a primary is killed, on three machines",
+        "lose-machine": "one of three machines is lost",
+    },
+}
 
 
 def lines(sections: Mapping[str, Data]) -> list[str]:
@@ -41,8 +47,9 @@ def lines(sections: Mapping[str, Data]) -> list[str]:
         *_proxy_rows("cores", sections["cores"], CORES),
         *_proxy_rows("exchanges", sections["exchanges"], EXCHANGES),
         *_memory_rows(sections["memory"]),
-        *_outage_rows(sections["outages"]),
     ]
+    for part, titles in OUTAGES.items():
+        rows += _outage_rows(sections["outages"][part], titles)
     return table(["cost", "of", "ratio"], rows)
 
 
@@ -78,9 +85,10 @@ def _memory_rows(memory: Data) -> Rows:
         yield ["memory", f"{title} ({ours:.0f} bytes with its key)", f"{ours / min(peers):.1f}"]
 
 
-def _outage_rows(outages: Data) -> Rows:
-    gaps_ms = {(each["fault"], each["server"]): each["gap_median_ms"] for each in outages["outages"]}
-    for name, title in OUTAGES.items():
+def _outage_rows(outages: Sequence[Data], titles: Mapping[str, str]) -> Rows:
+    """The worst rounds. Across machines, a median would hide the rounds that wait for a lease."""
+    gaps_ms = {(each["fault"], each["server"]): each["gap_worst_ms"] for each in outages}
+    for name, title in titles.items():
         if (name, FAST_REDIS) not in gaps_ms:
             raise _missing(name, "outages")
 

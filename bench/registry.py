@@ -77,7 +77,7 @@ BENCHMARKS: Final = {
     ),
     "moves": _section("slot migration beside redis-cli --cluster reshard", 80, sections.slot_moves),
     "outages": _section(
-        "idle cost, and failover times on one machine and across three", 420, sections.outages
+        "idle cost, and failover times on one machine and across three", 340, sections.outages
     ),
     "sentinel": Benchmark(
         "a drop-in beside Redis with Sentinel, through kills and restarts",

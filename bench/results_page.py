@@ -491,8 +491,13 @@ def outages_part(data: Data) -> Part:
             "",
             "Three network namespaces stand in for machines, without any added delay. Each has one primary"
             " and another shard's replica, and for Grapevine a router. In `lose-machine`, a firewall drops"
-            " all packets to one of them, and then all packets from it. *Quorum* is"
-            " `write-durability quorum` with `write-quorum 1`, so that the remaining copy takes writes.",
+            " all packets to one of them, and then all packets from it. That order spares the last"
+            " writes, which [a real loss can take](../operate/failover.md) without quorum writes. *Quorum* is"
+            " `write-durability quorum` with `write-quorum 1`, so that the remaining copy takes writes. The"
+            " lost machine also has another shard's replica, so that shard's writes wait for a moment too.",
+            "",
+            "Voters on a killed primary's machine [see that it has ended](../internals/elections.md"
+            "#a-primary-is-killed). The others wait for its lease, so that gap depends on where they are.",
             "",
             *_outage_table(across_machines),
         ]

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench import readme_table, shape_tables
+from bench.failover import FAST_REDIS
 from bench.harness.mixes import APPLICATIONS, MIXES
 from bench.harness.servers import grapevine_kind
 from bench.registry import main
@@ -136,18 +137,21 @@ def test_a_row_keeps_its_version_when_another_is_measured_again(tmp_path):
 def readme_sections():
     costs = [asdict(Cost(name, "", {"grapevine": [1.38], "redis": [1]})) for name in readme_table.SHAPES]
     sizes = {"grapevine": 120, "redis": 200, "valkey": 150}
-    gaps_ms = {"grapevine": 132, readme_table.FAST_REDIS: 2640}
-    outages = [
-        {"fault": fault, "server": server, "gap_median_ms": gap_ms}
-        for fault in readme_table.OUTAGES
-        for server, gap_ms in gaps_ms.items()
-    ]
+    gaps_ms = {"grapevine": 132, FAST_REDIS: 2640}
+    outages = {
+        part: [
+            {"fault": fault, "server": server, "gap_worst_ms": gap_ms}
+            for fault in faults
+            for server, gap_ms in gaps_ms.items()
+        ]
+        for part, faults in readme_table.OUTAGES.items()
+    }
     return {
         "shapes": {"costs": costs, "versions": {}},
         "cores": {"rows": {name: {"ratios": {"both": {"value": 2.04}}} for name in readme_table.CORES}},
         "exchanges": {"rows": {"celery": {"ratios": {"both": {"value": 3.59}}}}},
         "memory": {"slopes": [{"shape": name, "bytes": sizes} for name in readme_table.MEMORY]},
-        "outages": {"outages": outages},
+        "outages": outages,
     }
 
 
@@ -157,7 +161,7 @@ def test_the_readme_has_plain_ratios():
         "| CPU time | GET through the proxy, 50 clients | 2.0 |",
         "| CPU time | a Celery job through the proxy, 2 clients | 3.6 |",
         "| memory | a hash of five small fields (120 bytes with its key) | 0.8 |",
-        "| outage | writes after a primary is killed (0.13 s) | 0.05 |",
+        "| outage | writes after a primary is killed, on one machine (0.13 s) | 0.05 |",
     } <= set(readme_table.lines(readme_sections()))
 
 
@@ -169,6 +173,7 @@ def test_the_readme_has_plain_ratios():
         ("exchanges", "rows", "celery"),
         ("memory", "slopes", "hash of 5 small fields"),
         ("outages", "outages", "kill-primary"),
+        ("outages", "across_machines", "kill-primary"),
     ],
 )
 def test_the_readme_leaves_out_no_row(section, rows, first):
