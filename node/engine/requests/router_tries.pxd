@@ -6,10 +6,10 @@ from node.engine.requests.session cimport Session
 cdef int dispatch_try(Session session, Command command) except -1
 
 
-cdef inline bint skips_requests(Session session) noexcept:
+cdef inline bint skips_requests(Session session) except -1:
     return session.notes is not None and "skips" in session.notes
 
 
 # Whether `dispatch_try` takes the request in argv.
-cdef inline bint concerns_try(Session session, Command command) noexcept:
+cdef inline bint concerns_try(Session session, Command command) except -1:
     return skips_requests(session) or (command is None and span_is(session.argv[0], "ROUTER-TRY"))

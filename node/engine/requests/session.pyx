@@ -181,7 +181,7 @@ cdef int _serve_waiters(Session session, int *command_budget) except -1:
     return 0
 
 
-cdef inline bint _has_modes(Session session, KeyPrefix batch_prefix) noexcept:
+cdef inline bint _has_modes(Session session, KeyPrefix batch_prefix) except -1:
     return has_any_mode(session) or session.key_prefix is not batch_prefix or skips_requests(session)
 
 
