@@ -1,6 +1,6 @@
 """Long work of many clients shares one slice of a turn, so a quick request waits for only one of them.
 
-The tests count slices and take no time: a busy machine makes every slice longer, and changes no count.
+The tests count slices and take no time: a slow machine makes every slice longer, and changes no count.
 """
 
 import select
@@ -19,6 +19,7 @@ from tests.support.pumps import make
 from tests.support.waiting import wait_until
 
 SLICE_S = 0.001  # more than a turn's share for long work
+STALL_S = 0.0003  # well below a turn's time for new requests
 CROWD = 20
 
 
@@ -59,6 +60,12 @@ class Clients:
     def turn(self):
         self.pump.run(0, 0)
 
+    def is_stalled_in_turn(self):
+        """Runs a turn. Returns whether the machine has kept this thread from running meanwhile."""
+        away_s = time.monotonic() - time.thread_time()
+        self.turn()
+        return time.monotonic() - time.thread_time() - away_s > STALL_S
+
     def finish(self):
         while self.pump.run(0, 0):
             pass
@@ -80,23 +87,31 @@ def clients():
 
 
 @pytest.mark.parametrize(("name", "count", "slices"), [(b"LONG", 1, 1), (b"LONG", 3, 3), (b"STEPS", 1, 3)])
-def test_a_quick_request_overtakes_a_crowd_of_slow_clients(clients, name, count, slices):
-    crowd, quick = clients.slow_crowd(), clients.connect()
-    for each in crowd:
-        each.send(encode_command(name) * count)
-    clients.turn()
-    clients.turn()
-    before = len(clients.slices)
-    clients.during_slice = lambda: quick.send(encode_command(b"QUICK"))
-    clients.turn()
-    assert quick.recv(100) == b"+OK\r\n"
-    assert len(clients.slices) == before + 1
+def test_a_quick_request_overtakes_a_crowd_of_slow_clients(name, count, slices):
+    def is_checked():
+        with ExitStack() as stack:
+            clients = Clients(stack)
+            crowd, quick = clients.slow_crowd(), clients.connect()
+            for each in crowd:
+                each.send(encode_command(name) * count)
+            clients.turn()
+            clients.turn()
 
-    clients.during_slice = lambda: None
-    clients.finish()
-    assert [each.recv(100) for each in crowd] == [b"+OK\r\n" * count] * CROWD
-    assert len(clients.slices) == CROWD * slices
-    assert len(set(clients.slices[: CROWD + 1])) == CROWD  # they take turns
+            before = len(clients.slices)
+            clients.during_slice = lambda: quick.send(encode_command(b"QUICK"))
+            if clients.is_stalled_in_turn():
+                return False  # the turn's time ran out, so it may leave new requests to the next one
+            assert quick.recv(100) == b"+OK\r\n"
+            assert len(clients.slices) == before + 1
+
+            clients.during_slice = lambda: None
+            clients.finish()
+            assert [each.recv(100) for each in crowd] == [b"+OK\r\n" * count] * CROWD
+            assert len(clients.slices) == CROWD * slices
+            assert len(set(clients.slices[: CROWD + 1])) == CROWD  # they take turns
+            return True
+
+    wait_until(is_checked, "a turn in which this thread keeps its core")
 
 
 def test_a_slow_client_alone_is_served_at_once(clients):
