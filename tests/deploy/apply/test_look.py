@@ -18,6 +18,7 @@ from deploy.apply.comparison import Comparison
 from deploy.apply.facts import Host, Unit
 from deploy.apply.harms import harms_by_files, harms_to_members
 from deploy.apply.user_drift import FileUsers
+from deploy.local.access.password import own_config
 from deploy.machines.layout import Member
 from node.version import GRAPEVINE_VERSION
 from tests.cluster.local import running_cluster
@@ -30,6 +31,7 @@ def seen(tmp_path_factory):
     """The members of a cluster that has a log, 5 MB of keys and no replica."""
     settings = ["appendonly=yes", "maxmemory=1gb", "maxmemory-policy=allkeys-lru"]
     place = tmp_path_factory.mktemp("live")
+    own_config(place).touch()  # like the members of `apply`, these start with a file
     with running_cluster(place, shards=1, replicas=0, secured=False, settings=settings) as cluster:
         with cluster.client() as client:
             for number in range(50):
