@@ -369,6 +369,7 @@ def eviction_part(data: Data) -> Part:
     authors = [text for names, text in TRACE_CREDITS.items() if not traces.keys().isdisjoint(names)]
     ours, *peers = next(iter(held))
     shares = [row[peer] / row[ours] for row in held for peer in peers]
+
     text = [
         "A cache-aside client replays traces against three shards with a replica each. Every cluster has the"
         " same memory beyond what it uses when empty, for about 1/50 or 1/5 of the objects."
@@ -394,6 +395,7 @@ def eviction_part(data: Data) -> Part:
         "",
         *_ratio_table(data["events"]["hit_ratios"]),
     ]
+
     groups = [
         (name, {title: ratio * 100 for title, ratio in row.items()})
         for name, row in data["hit_ratios"].items()
@@ -485,6 +487,7 @@ def outages_part(data: Data) -> Part:
         "",
         *_outage_table(data["outages"]),
     ]
+
     if across_machines := data["across_machines"]:
         text += [
             "### Across machines",

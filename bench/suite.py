@@ -61,12 +61,14 @@ def main(words: Sequence[str] | None = None) -> int:
         parser.exit(2, f"{parser.prog}: no section {unknown[0]} (choose from {', '.join(SECTIONS)})\n")
     if shutil.which(PROGRAM) is None:
         return _failed(f"{PROGRAM} is not installed (Debian, Ubuntu: apt-get install redis-tools)")
+
     ours, *peers = newest_kinds()
     if all(kind.name != "redis" for kind in peers):
         say(
             "redis-server is not installed, so nothing is compared"
             " (Debian, Ubuntu: apt-get install redis-server)"
         )
+
     kinds = [*peers, ours]
     facts = machine()
     versions = ", ".join(f"{kind.name} {kind.version}" for kind in kinds)
@@ -74,6 +76,7 @@ def main(words: Sequence[str] | None = None) -> int:
         f"{facts['cpu']}, {facts['cores']} cores, Linux {facts['kernel']}; {versions},"
         f" commit {commit() or 'unknown'}"
     )
+
     status = 0
     with tempfile.TemporaryDirectory(prefix="grapevine-bench-") as name:
         place = Workspace(Path(name), kinds, options.quick, options.trace)
@@ -81,6 +84,7 @@ def main(words: Sequence[str] | None = None) -> int:
             benchmark, began = SECTIONS[chosen], time.monotonic()
             assert benchmark.section is not None
             say(f"\n{chosen}: {benchmark.title} (about {benchmark.about_s} s)")
+
             try:
                 figures = benchmark.section(place)
                 used = [kind for kind in kinds if kind.name != "valkey" or chosen not in WITHOUT_VALKEY]
@@ -98,6 +102,7 @@ def main(words: Sequence[str] | None = None) -> int:
             except KeyboardInterrupt:
                 return 130
             say(f"{chosen}: {time.monotonic() - began:.0f} s")
+
     say(f"\nfigures: {options.out} (the page: python -m bench.results_page {options.out})")
     return status
 

@@ -81,10 +81,11 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     if word in (b"set", b"local", b"reset", b"reload") and rest:
         return _change_parameters(session, args)
     if word == b"changed" and rest:
-        _admit(session, "config|set", rest)  # who may only read must not learn about secrets
+        _admit(session, "config|set", rest)  # a read-only user must not learn about secrets
         return [name.encode() for name in _with_file(session, process_of(session).config.changed, rest)]
     if word == b"write" and rest:
         return _write(session, rest)
+
     if word == b"get" and not rest:
         _admit(session, "config|get", [b"*"])
         values = _settings(session).applied.decided.values()
@@ -92,6 +93,7 @@ def cluster_config(session: Session, args: list[bytes]) -> Reply:
     if word in (b"used", b"configured") and rest:
         _admit(session, "config|get", rest)
         return get(session, args[1:]) if word == b"used" else _configured(session, rest)
+
     if word in (b"applied", b"pending") and not rest:
         settings = _settings(session)
         return _refusals(session, settings.applied.refused if word == b"applied" else settings.pending_here())
