@@ -1,8 +1,8 @@
 """The outage of a failover across machines, for which network namespaces stand in. It needs root.
 
 On one machine, the voters can see that a killed primary's process is gone. From other machines they cannot,
-so they wait until its lease has expired. The clusters and faults are those of `grapevine chaos hiccups`, and
-the writers those of failover.py.
+so those that have granted its lease wait until it has expired. The clusters and faults are those of
+`grapevine chaos hiccups`, and the writers those of failover.py.
 """
 
 import json

@@ -497,10 +497,12 @@ def outages_part(data: Data) -> Part:
             " all packets to one of them, and then all packets from it. That order spares the last"
             " writes, which [a real loss can take](../operate/failover.md) without quorum writes. *Quorum* is"
             " `write-durability quorum` with `write-quorum 1`, so that the remaining copy takes writes. The"
-            " lost machine also has another shard's replica, so that shard's writes wait for a moment too.",
+            " lost machine also has another shard's replica, so with quorum that shard's writes wait for a"
+            " moment too.",
             "",
             "Voters on a killed primary's machine [see that it has ended](../internals/elections.md"
-            "#a-primary-is-killed). The others wait for its lease, so that gap depends on where they are.",
+            "#a-primary-is-killed). Other voters wait only if they have granted its lease, so the gap depends"
+            " on which voters did.",
             "",
             *_outage_table(across_machines),
         ]
