@@ -566,17 +566,20 @@ class Persistence(DataFiles):
         async def switch() -> None:
             try:
                 while (on := self._config.flag("appendonly")) != self.log.on:
-                    if on:
-                        self.log.open()
-                    else:
-                        await self.log.close()
-            except OSError as error:
-                log.error("cannot begin the log: %s", error)
+                    await (self._open_log() if on else self.log.close())
             finally:
                 self._switching = False
 
         if not self._switching:
             self._switching = self._jobs.start_own(switch, urgent=True)
+
+    async def _open_log(self) -> None:
+        """One try. The parameter says `yes` already, so a failure must not be the last word."""
+        try:
+            self.log.open()
+        except OSError as error:
+            log.error("cannot begin the log; the next try is in %d s: %s", RETRY_S, error)
+            await self._jobs.pause(RETRY_S * 1000)
 
     @property
     def needs_each_beat(self) -> bool:

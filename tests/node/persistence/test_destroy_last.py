@@ -149,6 +149,22 @@ async def test_an_earlier_log_stays_whole_until_the_new_one_has_its_base(nursery
     assert before <= contents(node.persistence.log.directory)
 
 
+async def test_a_log_that_could_not_begin_is_tried_again(nursery, tmp_path, monkeypatch, caplog):
+    def without_threads():
+        raise OSError(errno.EAGAIN, "no thread can start")
+
+    node, address = await start_node(nursery, tmp_path)
+    monkeypatch.setattr(manager, "RETRY_S", 0.01)
+    with monkeypatch.context() as patch:
+        patch.setattr(node.persistence.log, "_make_writer", without_threads)
+        await pipeline(address, "SET k precious", "CONFIG SET appendonly yes")
+        await until(lambda: "cannot begin the log" in caplog.text)
+
+    await until(lambda: node.persistence.log.has_all)
+    _, address = await restarted(nursery, tmp_path, node, "appendonly=yes")
+    assert await call(address, "GET k") == b"precious"
+
+
 async def test_failing_rewrites_add_one_increment_however_often_they_fail(nursery, tmp_path, monkeypatch):
     node, address = await with_log(nursery, tmp_path)
     log = node.persistence.log
