@@ -4,7 +4,7 @@ Source of the forms of an id: https://redis.io/docs/latest/develop/data-types/st
 """
 
 from libc cimport errno
-from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t
+from libc.stdint cimport INT64_MAX, UINT64_MAX, uint8_t, uint32_t
 from libc.string cimport memchr, memcpy, memmove, strlen
 
 from node.engine.memory.buf cimport Buf, buf_append, buf_free, buf_reserve
@@ -26,9 +26,6 @@ from node.engine.structures.stream_id cimport id_compare, id_decrement, id_incre
 
 cdef extern from "stdlib.h" nogil:
     unsigned long long strtoull(const char *text, char **end, int base)
-
-cdef extern from "stdio.h" nogil:
-    int snprintf(char *into, size_t room, const char *format, ...)
 
 cdef enum:
     WORD_BYTES_MAX = 127
@@ -128,8 +125,18 @@ cdef bint number_at(Session s, int index, const char *complaint, int64_t *value)
 
 # --- replying --------------------------------------------------------------------------------------------
 
+# Returns the end of the digits.
+cdef inline uint8_t *_write_number(uint64_t value, uint8_t *at) noexcept:
+    if value > <uint64_t> INT64_MAX:
+        at += int64_to_bytes(<int64_t> (value // 10), at)
+        value %= 10
+    return at + int64_to_bytes(<int64_t> value, at)
+
+
 cdef Span id_text(StreamId id, char *into) noexcept:
-    return span_of(into, snprintf(into, ID_BYTES_MAX, "%llu-%llu", <unsigned long long> id.ms, <unsigned long long> id.seq))
+    cdef uint8_t *dash = _write_number(id.ms, <uint8_t *> into)
+    dash[0] = c'-'
+    return span_of(into, _write_number(id.seq, dash + 1) - <uint8_t *> into)
 
 
 cdef int reply_id(Session s, StreamId id) except -1:
