@@ -283,7 +283,18 @@ class ClusterUsers:
         except ChangeRefused:  # the vote may find a newer user, which it fits
             return False
 
-        registers = [USER_PREFIX + name, USER_PREFIX + list_of(name)]  # the list overrides the other
+        return await self._are_newest([name])
+
+    async def are_deleted(self, names: Sequence[str]) -> bool:
+        """Whether `delete` would change nothing and count 0, as every member knows of these deletions."""
+        self.apply_register()
+        are_gone = all(self._known.get(name) == "" and self._former(name) is None for name in names)
+        return are_gone and len(names) <= _DELETIONS_MAX and await self._are_newest(names)
+
+    async def _are_newest(self, names: Sequence[str]) -> bool:
+        """Whether every member confirms that these users stand as we know them."""
+        lists = map(list_of, names)  # a list overrides a user's own register
+        registers = [USER_PREFIX + each for each in dict.fromkeys([*names, *lists])]
         with acting_as(self._users.member_login):
             return await is_unchanged(self._service, registers, (), self._connections)
 

@@ -70,7 +70,7 @@ def delete_users(session: Session, args: list[bytes]) -> Reply:
     node = process_of(session)
     names = list(map(shown, args[2:]))
     if node.cluster is not None and node.users.cluster is not None:
-        return _for_all_members(session, partial(node.users.cluster.delete, names), names)
+        return _for_all_members(session, partial(_delete_in_cluster, node.users.cluster, names))
     try:
         return node.users.delete(names)
     except RuleError as reason:
@@ -83,18 +83,23 @@ async def _set_in_cluster(users: ClusterUsers, name: str, rules: Sequence[str]) 
     return OK
 
 
-def _for_all_members(session: Session, change: Job, names: Sequence[str] = ()) -> Reply:
-    """Replies when the members know the change of these users, as the next login may reach any of them."""
+async def _delete_in_cluster(users: ClusterUsers, names: Sequence[str]) -> Reply:
+    if await users.are_deleted(names):
+        return 0
+
+    count = await users.delete(names)
+    await users.wait_known(names)
+    return count
+
+
+def _for_all_members(session: Session, change: Job) -> Reply:
+    """`change` returns when the members know of it, as the next login may reach any of them."""
     node = process_of(session)
-    users = node.users.cluster
     assert node.cluster is not None
-    assert users is not None
 
     async def job() -> Reply:
         with node.users.changed_by(session):
-            reply = await change()
-            await users.wait_known(names)
-        return reply
+            return await change()
 
     return node.cluster.background_jobs.start(session, unless_removed(session, job))
 

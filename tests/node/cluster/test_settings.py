@@ -187,6 +187,20 @@ async def test_rules_that_a_user_has_already_get_no_vote(pair, monkeypatch):
     assert votes
 
 
+async def test_only_a_deletion_that_all_members_know_needs_no_vote(pair, monkeypatch):
+    behind, ahead = (each.users.cluster for each in pair.nodes)
+    assert not await behind.are_deleted(["app"])  # a member may have it in its configuration
+
+    await behind.delete(["app"])
+    await settled(pair, "user/app")
+    assert await behind.are_deleted(["app", "app"])
+    assert not await behind.are_deleted(["app", "other"])
+
+    monkeypatch.setattr(pair.nodes[0].service.core, "learn", lambda _news: None)
+    await ahead.set_user("app", ["on"])
+    assert not await behind.are_deleted(["app"])
+
+
 @pytest.mark.parametrize("refusing", [0, 1])
 async def test_a_change_that_one_member_would_refuse_gets_no_vote(pair, refusing):
     settings, config = pair.nodes[0].settings, pair.nodes[refusing].config
