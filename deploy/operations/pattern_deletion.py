@@ -29,8 +29,8 @@ from client.inspection.node_view import POLLING
 from client.resp import ErrorReply, Reply, encode_command
 from client.topology import Address, BadView, NodeFields, NodeLine, parse_info, parse_nodes, split_node_line
 from foundation.slots import SLOT_COUNT, slot_of
+from node.engine.proxy.scan_steps import SLOT_BITS
 from node.engine.structures.whole_databases import database_of
-from router.proxy.fan_out import SLOT_BITS
 
 STEP_KEYS: Final = 1_000
 SAMPLES_MAX: Final = 10

@@ -74,7 +74,7 @@ class ChangingDatabases:
         """Whether a request of it for keys is under way."""
         if client.closing or not client.has_request_under_way or client in self._dedicated.parked:
             return False
-        if client.last_command in ("wait", "waitaof"):
+        if client.blocked and client.last_command in ("wait", "waitaof"):
             return False
         # During the change, a client gets to its next command only when all earlier ones are answered.
         return client.database_number not in self._numbers or self._busy.get(client) == client.command_count

@@ -27,6 +27,7 @@ from node.context import process_with
 from node.engine.proxy.forwarding import Client, uses_proxy
 from node.engine.proxy.redirecting import RedirectedClient
 from node.engine.proxy.subscribers import Subscribers
+from node.engine.proxy.tracking_switch import TrackingSwitch
 from node.engine.requests.connection_state import ConnectionState
 from node.engine.structures.whole_databases import prefix_of
 from router.proxy import client_tracking
@@ -86,6 +87,7 @@ class ClientStates:
         self._of: dict[Pool, NodeConnections] = {}  # all that have not ended, or still have clients
         self._awake: set[NodeConnections] = set()  # those that need the next tick
         self._tracking_count = 0
+        self._paused: set[Client] = set()  # they count there (node/engine/proxy/tracking_switch.pyx)
         self._valid_tracking: set[Identity] = set()  # a node has accepted these since `forget_steps`
         self._logins: set[Identity] = set()  # the names and passwords in `_of`, and some former ones
         self._joinable: dict[Identity, NodeConnections] = {}  # the others only keep the clients they have
@@ -259,13 +261,14 @@ class ClientStates:
     def reset(self, client: Client, first: Identity) -> None:
         """RESET."""
         self._stop_listening(client)
-        client.lead = None
+        client.lead = client.tracking_switch = None
         self.move(client, first)
 
     def gone(self, session: Session) -> None:
         """Called by the pump when a connection has ended."""
         if uses_proxy(session):
             self._stop_listening(session)
+            self._paused.discard(session)
             if self.of(session).identity.owner:
                 self._end(self.of(session))
 
@@ -342,6 +345,7 @@ class ClientStates:
     def on_login(self, session: Session, name: bytes, password: bytes) -> None:
         """Switches the client to node connections of the user that the router has just authenticated."""
         if uses_proxy(session):
+            self.end_pause(session)  # this user may not be allowed to track
             self.change(session, name=name, password=password)
         elif isinstance(session, RedirectedClient):
             session.login = name, password
@@ -354,6 +358,7 @@ class ClientStates:
     def on_users_changed(self) -> None:
         """A password may have ended. The next `review_logins` finds out."""
         self._have_users_changed = True
+        self._limit_pauses()
         self.wake_all()
         self.forget_steps()
 
@@ -516,6 +521,10 @@ class ClientStates:
         said = client_tracking.tracked(links.identity.tracking, words)
         await self._check_tracking(links, replace(links.identity, tracking=said, owner=client.id))
         self.change(client, tracking=client_tracking.still_valid(said), owner=client.id)
+        identity = self.of(client).identity
+        may_pause = identity.connects_on_demand and not (identity.redirects or client.is_redirected)
+        client.tracking_switch = TrackingSwitch(words, self._paused) if may_pause else None
+
         await self.of(client).begin_tracking(self.silent)
         if links.identity.broadcasts and links is not self.of(client):
             self.of(client).forget_copies()  # no node has announced the changes in between
@@ -532,8 +541,26 @@ class ClientStates:
 
     def stop_tracking(self, client: Client) -> None:
         """CLIENT TRACKING OFF."""
-        client.lead = None
+        self._paused.discard(client)
+        client.lead = client.tracking_switch = None
         self.change(client, tracking=(), owner=0)
+
+    def end_pause(self, client: Client) -> None:
+        """Makes the client's CLIENT TRACKING OFF final, if it has paused. No request may be under way."""
+        if client in self._paused:
+            self.stop_tracking(client)
+
+    def review_pauses(self) -> None:
+        """Ends the pauses of idle clients now, and the others before their next request."""
+        for client in list(self._paused):
+            if not client.has_request_under_way and client.taken_bytes == client.input_bytes:
+                self.stop_tracking(client)
+        self._limit_pauses()
+
+    def _limit_pauses(self) -> None:
+        for client in self._paused:
+            assert client.tracking_switch is not None
+            client.tracking_switch.is_overdue = True
 
     def _push_receiver(self, client: Client, identity: Identity) -> Callable[[bytes], None] | None:
         receiver = client_tracking.push_receiver(client, identity, self.redirects)
@@ -551,12 +578,13 @@ class ClientStates:
 
     def _state_of(self, client: Client) -> ConnectionState:
         identity = self.of(client).identity
+        tracks = identity.tracking and client not in self._paused
         return ConnectionState(
             subscriptions=(0, 0, 0) if client.subscriptions is None else client.subscriptions.counts(),
             monitors=client in self._monitors,
             watched_count=0 if client.node_watch is None else len(client.node_watch.keys),
             is_blocked=client.node_wait is not None,
-            redirect_id=client_tracking.redirected_to(identity) if identity.tracking else -1,
+            redirect_id=client_tracking.redirected_to(identity) if tracks else -1,
             broadcasts=identity.broadcasts,
             imports=identity.imports,
         )
@@ -567,7 +595,7 @@ class ClientStates:
         return [
             ("connected_clients", self._pump.client_count),
             *self.held_keys.figures(),
-            ("tracking_clients", self._tracking_count),
+            ("tracking_clients", self._tracking_count - len(self._paused)),
             ("pubsub_clients", len(self._subscribers)),
             ("pubsub_channels", channel_count),
             ("pubsub_patterns", pattern_count),

@@ -102,8 +102,13 @@ def push_receiver(client: Client, identity: Identity, redirects: Redirects) -> C
 
 
 def _invalidate(client: Client, message: bytes) -> None:
-    if client.resp != 2:  # it may have sent HELLO since
+    if client.resp != 2 and not is_paused(client):  # it may have sent HELLO since
         client.invalidate(message)
+
+
+def is_paused(client: Client) -> bool:
+    """Whether the client has turned tracking off, but still has its own connections."""
+    return client.tracking_switch is not None and client.tracking_switch.is_paused
 
 
 @contextmanager

@@ -68,6 +68,7 @@ class _Count:
     """One WAIT or WAITAOF, over all its attempts.
 
     Attributes:
+        runs_alone: it is no question that is asked anew, among other requests.
         groups: the slots whose shards are asked.
         asked: the shards of the last attempt.
         answers: by shard.
@@ -79,6 +80,8 @@ class _Count:
     def __init__(self, request: Request, timeout_ms: int) -> None:
         client, links, _, words = request
         self.request = request
+        self.runs_alone = not client.retry_count
+        self._input_bytes = client.input_bytes
         self.demand = _demand_of(words[1:-1])
         self._record = _writes_of(client)
         self.writes = self._record.lacking(self.demand)
@@ -98,9 +101,9 @@ class _Count:
         counts = [line[1:] for line in reply.split(b"\r\n") if line.startswith(b":")]
         if _demand_of(counts).covers(self.demand):
             self._record.confirm(self.demand)
-            if counts and not reply.startswith(b"-"):
-                client, _, _, words = self.request
-                client.last_count = words, reply, client.input_bytes
+            client, _, _, words = self.request
+            if counts and self.runs_alone and not reply.startswith(b"-"):
+                client.last_answer = words, reply, self._input_bytes
         return reply
 
 
@@ -211,6 +214,8 @@ class Confirmations:
                     is_counted = await self._ask_holders(count)
         finally:
             self._counts.pop(client, None)
+            if not count.runs_alone:  # otherwise its reply ends the wait
+                client.end_wait()
 
         if count.writes.is_doubtful:
             return _without_copies(request.words, count.demand)
@@ -318,7 +323,7 @@ def _writes_of(client: Client) -> UnconfirmedWrites:
         notes[WRITES_NOTE] = UnconfirmedWrites()
     record = cast(UnconfirmedWrites, notes[WRITES_NOTE])
     record.add(client.take_written())
-    client.last_count = None  # only the slots that were just taken could tell that it is outdated
+    client.last_answer = None  # only the slots that were just taken could tell that it is outdated
     return record
 
 

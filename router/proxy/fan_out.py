@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
-from typing import Any, Final, cast
+from typing import Final
 
-from client.resp import ReplyParser, encode_array, encode_bulk
+from client.resp import encode_array
 from node.command_facts import FanOut
 from node.commands import commands_by_name, find_command
+from node.engine.proxy.reply_values import added_pairs
 from router.proxy.namespaces import summed_stats
 
 Join = Callable[[Sequence[bytes]], bytes]
-SLOT_BITS: Final = 32  # SCAN's cursor has its slot above these
 
 
 def first_error(replies: Sequence[bytes]) -> bytes | None:
@@ -87,11 +87,7 @@ def any_value(replies: Sequence[bytes]) -> bytes:
 
 def summed_pairs(replies: Sequence[bytes]) -> bytes:
     """Merges arrays of alternating names and numbers by adding the numbers at each position."""
-    if error := first_error(replies):
-        return error
-    rows = cast("list[list[Any]]", ReplyParser().feed(b"".join(replies)))
-    columns = enumerate(zip(*rows, strict=True))
-    return encode_array([b":%d\r\n" % sum(each) if at % 2 else encode_bulk(each[0]) for at, each in columns])
+    return first_error(replies) or added_pairs(replies)
 
 
 JOINS: Final[dict[FanOut, Join | None]] = {

@@ -13,12 +13,13 @@ from typing import Final
 from node.command_table import CommandSpec
 from node.commands import commands_by_name
 from node.engine.proxy.forwarding import Client
-from node.engine.proxy.gathering import Unjoined
+from node.engine.proxy.gathering import Question
+from node.engine.proxy.scan_steps import gather_scan
 from router.proxy import all_keys, fan_out, slot_commands
 from router.proxy.batches import Batches
 from router.proxy.command_routing import rule_of
 from router.proxy.scripts import Scripts
-from router.proxy.server_config import gather_config
+from router.proxy.server_config import STAND_ALONE_NAMES, gather_config
 
 type Gatherer = Callable[[Client, list[bytes]], bool]
 
@@ -32,11 +33,11 @@ def gatherers(scripts: Scripts, batches: Batches) -> dict[str, Gatherer]:
     """By the name of each command that has one."""
     table = {name: found for name, spec in commands_by_name().items() if (found := _by_row(spec))}
     return table | {
-        "config|get": gather_config,
+        "config|get": Question(gather_config, "any", ignores_writes=True, joined_names=STAND_ALONE_NAMES),
         "exec": batches.send,
         "pfcount": slot_commands.gather_sketches,
-        "scan": slot_commands.gather_scan,
-        "script|exists": partial(_find_scripts, scripts),
+        "scan": gather_scan,
+        "script|exists": Question(partial(_find_scripts, scripts), "shards"),
         "script|load": partial(_load_script, scripts),
     }
 
@@ -51,11 +52,13 @@ def _by_row(spec: CommandSpec) -> Gatherer | None:
 
     join = fan_out.JOINS[name]
     if join is None:
-        return Unjoined(_ask_any, uses_all_keys=False)
+        return Question(_ask_any, "any")
 
     uses_all_keys = "keyspace" in spec.categories
     gatherer = partial(all_keys.gather if uses_all_keys else _ask_all, join)
-    return gatherer if name == "summed_namespaces" else Unjoined(gatherer, uses_all_keys)
+    if name == "summed_namespaces":
+        return gatherer
+    return Question(gatherer, "keys" if uses_all_keys else "shards", ignores_writes=spec.group == "pubsub")
 
 
 def _ask_any(client: Client, _words: list[bytes]) -> bool:

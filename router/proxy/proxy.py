@@ -20,6 +20,7 @@ node/cluster/election.py says what a failover does to acknowledged writes.
    client until it has resent them. Requests on old routes are answered before any takes a new route.
    A transaction counts as one request. Behind SELECT, a request stays on the connection of those ahead of it
    (selection.pyx). No request behind a blocking command runs before that has its reply (tried_pops.pyx).
+   A WATCH on a shared connection is sent in one piece with all up to its EXEC (watch_runs.pyx).
    A read that goes to a replica or to a hot key's copy has no order with the client's writes.
      tests/node/engine/proxy/test_forwarding.py
        test_whatever_happens_each_client_sees_one_server
@@ -196,6 +197,7 @@ log = logging.getLogger("grapevine.router")
 
 RULES: Final = {name: rule_of(spec) for name, spec in commands_by_name().items()}
 SUBSCRIPTION_COMMANDS: Final = frozenset(name for name, rule in RULES.items() if rule == "subscription")
+REPORTS: Final = frozenset({"crossslot", "held", "subscribes"})  # no commands; requests may be under way
 DEBUGS_DATA: Final = (b"audit", b"digest", b"reload", b"set-active-expire")
 ONLY_LISTENS: Final = (
     b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in"
@@ -492,6 +494,7 @@ class Proxy:
 
         if reviews:
             self._late_replies.review()
+            self.states.review_pauses()
             self.states.held_keys.update()
             self._confirmations.end_overdue()
 
@@ -517,6 +520,10 @@ class Proxy:
     def _handle_in_python(self, client: Client, name: str, words: list[bytes]) -> None:
         """Handles a command that the compiled path passes up. The client is blocked until its reply."""
         self.states.review_logins()
+        if client.tracking_switch is not None and name not in REPORTS:
+            self.states.end_pause(client)
+        if name == "untracks":  # the client is not blocked
+            return
         if name != "select":  # its line has the new database
             self.states.show(client, name, words)
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from itertools import islice
+from itertools import dropwhile, islice
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 import trio
@@ -62,7 +62,7 @@ Choose = Callable[[Sequence[bytes]], bytes]
 
 
 class Unanswered(NamedTuple):
-    """An item of Client.to_resend, and the number of its database."""
+    """An item of Client.to_resend, the number of its database, and Client.is_watched."""
 
     number: int
     slot: int
@@ -70,6 +70,7 @@ class Unanswered(NamedTuple):
     request: bytes
     why: bytes
     database: int
+    is_watched: bool
 
     @property
     def is_lost(self) -> bool:
@@ -351,7 +352,7 @@ class Retries:
             return
 
         sent = []
-        for number, slot, reads, request, why, _ in requests:
+        for number, slot, reads, request, why, *_ in requests:
             links.pool.scripts.ensure_scripts(links.pool.backend(slot, reads, client), request)
             sent.append(client.resend(number))
             if sent[-1] and why == UNKNOWN:
@@ -394,6 +395,7 @@ class Retries:
         self, client: Client, links: NodeConnections, passed_ms: int, lost_before: set[int]
     ) -> bool:
         """Answers the requests that must not be resent or have timed out. Returns whether any remain."""
+        _end_watches(client)
         timeout_ms = self.timeout_ms()
         requests = _unanswered(client)
         errors = {
@@ -415,7 +417,7 @@ class Retries:
 
         errors |= dict.fromkeys(unknown, OUTCOME_UNKNOWN)
         for each in requests:
-            number, slot, reads, _, why, _ = each
+            number, slot, reads, _, why, *_ = each
             limit_ms = timeout_ms
             if why == SILENT:  # a replica has used half of the time, a primary all of it
                 may_be_replica = reads and (links.identity.reads or any(links.routes.helpers))
@@ -450,12 +452,38 @@ def _awaits_resent(client: Client) -> bool:
 
 
 def _unanswered(client: Client) -> list[Unanswered]:
-    return [Unanswered(*each, client.database_of(each[0])) for each in client.to_resend()]
+    return [
+        Unanswered(*each, client.database_of(each[0]), client.is_watched(each[0]))
+        for each in client.to_resend()
+    ]
+
+
+def _end_watches(client: Client) -> None:
+    """Answers each WATCH, and its transaction if that has not run (node/engine/proxy/watch_runs.pyx)."""
+    for each in _unanswered(client):
+        if not each.is_watched or client.closing:
+            continue
+
+        client.watches_alone = True  # only that way follows ASK
+        if each.reads:
+            client.answer(each.number, each.why if each.was_executed else b"+OK\r\n")
+        elif not (each.is_lost or each.was_executed):
+            client.answer(each.number, nothing_done(client))
+
+
+def nothing_done(client: Client) -> bytes:
+    """The null reply of an aborted EXEC: a watched key has changed, or may have."""
+    return b"*-1\r\n" if client.resp == 2 else b"_\r\n"
 
 
 def _to_resend_alone(client: Client, requests: Sequence[Unanswered]) -> set[int]:
     """The numbers of the requests that could lose their order, or that Python must ask anew."""
     if client.is_carried or _may_publish_behind_write(requests):  # they may take several connections now
+        return {each.number for each in requests}
+
+    # WAIT must not count before the writes ahead of it have run.
+    behind_write = dropwhile(lambda each: each.reads, requests)
+    if any(client.is_gathered(each.number) for each in behind_write):
         return {each.number for each in requests}
 
     moving = {each.slot for each in requests if each.why.startswith(ONE_AT_A_TIME)}
@@ -492,7 +520,7 @@ def _final(requests: Sequence[Unanswered], blamed: Iterable[int]) -> set[int]:
     footprints = []
     for each in requests:
         footprint = footprint_of_request(each.request).in_database(each.database)
-        if each.was_executed and refused_changes.isdisjoint(footprint.keys):
+        if each.is_watched or (each.was_executed and refused_changes.isdisjoint(footprint.keys)):
             final.add(each.number)
         if each.is_lost or each.was_executed:
             numbers.append(each.number)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("grapevine.router")
 
 _OF_THE_ROUTER: Final = ("port", "tls-port", "bind", *UNIX_SOCKETS)
-_STAND_ALONE_NAMES: Final = frozenset(
+STAND_ALONE_NAMES: Final = frozenset(
     map(str.encode, (*_OF_THE_ROUTER, *OF_THE_LAUNCHER, "cluster-enabled", "dir"))
 )
 
@@ -50,7 +50,7 @@ def followed_conf_path(config: Config) -> str | None:
 
 def stand_alone_config(reply: bytes, config: Config) -> bytes:
     """A primary's encoded reply to CONFIG GET, with the values of the server that the client has dialled."""
-    return with_values(reply, _STAND_ALONE_NAMES, partial(_stand_alone_values, config))
+    return with_values(reply, STAND_ALONE_NAMES, partial(_stand_alone_values, config))
 
 
 def _stand_alone_values(config: Config) -> dict[str, str]:

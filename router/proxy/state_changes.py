@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_S: Final = 0.001
 PUBLISHES: Final = frozenset({"publish", "spublish"})
-MAY_PUBLISH: Final = PUBLISHES | {"eval", "evalsha", "fcall", "exec"}
+MAY_PUBLISH: Final = PUBLISHES | {"eval", "evalsha", "fcall"}
 # In Session.notes: its command count and input bytes when it began to wait, and whether for all changes.
 RELEASED_NOTE: Final = "released"
 
@@ -97,6 +97,7 @@ class StateChanges:
         if client in self._held:
             return True
         is_heard = name in MAY_PUBLISH or name.startswith("pubsub|")
+        is_heard |= name == "exec" and client.transaction_uses_channels
         now_s = trio.current_time()
         count, input_bytes, was_heard = (client.notes or {}).get(RELEASED_NOTE, (-1, -1, False))
         has_pipeline_waited = input_bytes == client.input_bytes and was_heard >= is_heard

@@ -27,6 +27,7 @@ from router.proxy.retries import (
     Retries,
     blame,
     final_reply,
+    nothing_done,
     refusal_among,
     with_asking,
 )
@@ -249,7 +250,7 @@ def _watched_reply(
 ) -> bytes:
     """A transaction with WATCH has one attempt, because no other connection has the watch."""
     if replies[-1] == UNSENT:
-        return _nothing_done(client)
+        return nothing_done(client)
     if replies[-1] in BROKEN:
         if error := blame(links, request, replies[-1]):
             return error
@@ -259,7 +260,7 @@ def _watched_reply(
         links.give_back(watch.backend)  # EXEC ends the watch, whatever its reply
     else:
         links.is_untracked = True
-    return _nothing_done(client) if refusal_among(replies) else final_reply(replies)
+    return nothing_done(client) if refusal_among(replies) else final_reply(replies)
 
 
 def _check_database(watch: NodeWatch, now: Identity) -> None:
@@ -276,8 +277,3 @@ def _without_select(words: list[bytes], identity: Identity) -> list[bytes]:
     if words[1] == b"%d" % identity.database:
         return identity.selection
     raise CommandError("EXECABORT SELECT inside MULTI does not work through a router: SELECT first")
-
-
-def _nothing_done(client: Client) -> bytes:
-    """The null reply of an aborted EXEC: a watched key has changed, or may have."""
-    return b"*-1\r\n" if client.resp == 2 else b"_\r\n"

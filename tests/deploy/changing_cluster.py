@@ -10,7 +10,7 @@ from functools import partial
 from client.resp import ErrorReply
 from client.topology import Address
 from foundation.slots import slot_of
-from router.proxy.fan_out import SLOT_BITS
+from node.engine.proxy.scan_steps import SLOT_BITS
 from tests.support.in_process import HANG_UP, start_scripted
 
 BLOCK_SLOTS = 4096  # slots move atomically in blocks of this size

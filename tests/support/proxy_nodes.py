@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from client.resp import encode_command
 from foundation.slots import slot_of
 from node.commands import all_commands
 from node.engine.compiled_commands import install_compiled
@@ -97,3 +98,22 @@ def keys_of_all(name: str = "k") -> list[bytes]:
         found.setdefault(slot_of(key) * OWNERS // 16_384, key)
         number += 1
     return [found[owner] for owner in range(OWNERS)]
+
+
+class Pipelined:
+    """A client that has sent these commands, with `|` between them. `tries`: the nodes know ROUTER-TRY."""
+
+    def __init__(self, lines: str, *, tries: bool = True) -> None:
+        self.nodes = Nodes()
+        self.backend = self.nodes.backends[0]
+        for each in self.nodes.backends:
+            each.tries = tries
+        self.client = self.nodes.client()
+        assert self.client.feed(b"".join(encode_command(*line.split()) for line in lines.split("|"))) == b""
+
+    def sent(self, owner: int = 0) -> list[str]:
+        return [b" ".join(each).decode() for each in commands_of(self.nodes.backends[owner].take_output())]
+
+    def runs_alone(self, name: str) -> bool:
+        """Whether the client has got no reply, and that command has gone to Python."""
+        return self.client.feed(b"") == b"" and [each for each, _ in self.nodes.aside] == [name]

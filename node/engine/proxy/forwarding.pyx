@@ -4,11 +4,12 @@
     keys of several slots   split_keys.pyx
     a script or function    script_calls.pyx
     a read of a hot key     hot_reads.pyx
-    MULTI, EXEC, WATCH      transactions.pyx; with keys of several slots, batches.pyx
+    MULTI, EXEC, WATCH      transactions.pyx; with keys of several slots, batches.pyx; a WATCH whose end has arrived, watch_runs.pyx
     what may publish        publishing.pyx keeps it behind the client's earlier writes
     a blocking command      tried_pops.pyx in a pipeline; blocking_commands.pyx if it is alone, or has to wait
     a subscription          subscription_runs.pyx
-    WAIT, CLIENT TRACKING   known_replies.pyx, or else Python
+    WAIT, HELLO             known_replies.pyx; a WAIT for no copy, gathering.pyx; or else Python
+    CLIENT TRACKING         tracking_switch.pyx, known_replies.pyx, or else Python
     SELECT                  selection.pyx
     CLIENT CACHING          is sent with the next request
     DBSIZE, SCAN and so on  gathering.pyx
@@ -65,8 +66,10 @@ from node.engine.proxy.script_calls cimport send_script
 from node.engine.proxy.selection cimport send_on_carrier, try_select
 from node.engine.proxy.split_keys cimport keep_part, needs_all_keys, split, write_joined
 from node.engine.proxy.subscription_runs cimport SubscriptionRun, read_run
+from node.engine.proxy.tracking_switch cimport end_overdue_pause, is_paused, try_switch
 from node.engine.proxy.transactions cimport end_watch, queue, send_transaction, try_watch, try_watched_exec
 from node.engine.proxy.tried_pops cimport takes_back, try_pops
+from node.engine.proxy.watch_runs cimport try_watch_run
 from node.engine.requests.authorization cimport must_log_in, unauthenticated_limits
 from node.engine.requests.engine cimport PAUSE_ALL, PAUSE_NONE, PAUSE_WRITE
 from node.engine.requests.metering cimport count_request
@@ -199,12 +202,15 @@ cdef inline int _take(Client client, Command command, Span raw) except -1:
 
 
 cdef bint _leads_run(Command command, int routing) except -1:
-    return routing == ROUTING_BLOCKING or (routing == ROUTING_IN_PYTHON and command.spec.proxy == "subscription")
+    return routing in (ROUTING_BLOCKING, ROUTING_WATCH) or (routing == ROUTING_IN_PYTHON and command.spec.proxy == "subscription")
 
 
 cdef int _take_run(Client client, Command command, Span input, Py_ssize_t *taken_bytes) except -1:
     """For LEADS_RUN. Returns TAKEN or WAITS, and sets `taken_bytes` if it has taken requests behind the one in argv."""
-    if routing_of(client.pool, command) != ROUTING_BLOCKING:
+    cdef int routing = routing_of(client.pool, command)
+    if routing == ROUTING_WATCH:
+        return _take_watch(client, command, input, taken_bytes)
+    if routing != ROUTING_BLOCKING:
         return _take_subscriptions(client, command, input, taken_bytes)
 
     cdef int outcome = try_pops(client, command, input, taken_bytes)
@@ -214,6 +220,15 @@ cdef int _take_run(Client client, Command command, Span input, Py_ssize_t *taken
         client.waits_ms = client.last_leaver = 0
         client._wait_for_replies(0)
     return WAITS
+
+
+cdef int _take_watch(Client client, Command command, Span input, Py_ssize_t *taken_bytes) except -1:
+    cdef int outcome = try_watch_run(client, &client.publisher, command, input, taken_bytes)
+    if outcome != ALONE:
+        return outcome
+
+    client.watches_alone &= client.first != client.next
+    return _run_alone(client, command, ROUTING_WATCH)
 
 
 cdef int _take_subscriptions(Client client, Command command, Span input, Py_ssize_t *taken_bytes) except -1:
@@ -444,13 +459,24 @@ cdef int _try_in_turn(Client client, Command command, int routing) except -1:
     if client.subscribed or client.engine.calls_observed:  # Python shows the monitors what reaches no node
         return ALONE
     if routing == ROUTING_IN_PYTHON:
-        return TAKEN if _answers_from_memory(client, command) else try_gatherer(client, command)
+        return _try_without_python(client, command)
 
     if routing not in (ROUTING_SELECT, ROUTING_CACHING) or not client._may_answer_ahead():
         return ALONE
     if not (try_select(client) if routing == ROUTING_SELECT else _try_caching(client)):
         return ALONE
+    return _confirm_setting(client)
 
+
+cdef int _try_without_python(Client client, Command command) except -1:
+    """Returns TAKEN, WAITS or ALONE."""
+    cdef int outcome = try_switch(client, command) if client.tracking_switch is not None and client._may_answer_ahead() else ALONE
+    if outcome != ALONE:
+        return _confirm_setting(client) if outcome == TAKEN else WAITS
+    return TAKEN if _answers_from_memory(client, command) else try_gatherer(client, command)
+
+
+cdef int _confirm_setting(Client client) except -1:
     cdef Py_ssize_t mark = client.out.used_bytes
     _cork(client)
     client.reply_ok()
@@ -472,7 +498,7 @@ cdef bint _answers_from_memory(Client client, Command command) except -1:
 
 
 cdef bint _try_caching(Client client) except -1:
-    lead = client.pool.leads.get(span_bytes(client.argv[2]).lower())
+    lead = None if is_paused(client) else client.pool.leads.get(span_bytes(client.argv[2]).lower())
     if lead is not None:
         client.lead = lead
     return lead is not None
@@ -489,6 +515,7 @@ cdef int _run_alone(Client client, Command command, int routing) except -1:
     if client.pool.hot is not None and may_write(command):
         client.pool.hot.wrote(-1)
     client._count(command)
+    client.last_answer = None
     try:
         if _try_compiled(client, command, routing):
             return TAKEN
@@ -550,9 +577,12 @@ cdef class Client(Pipeline):
         cdef Py_ssize_t taken_bytes
         cdef int outcome
         cdef bint waits = self.tried_end > self.first  # they may come back into the input, ahead of these bytes
-        cdef Py_ssize_t end_bytes = 0 if waits else len_bytes
         if waits:
             self._wait_for_replies(0)
+        elif self.tracking_switch is not None:
+            waits = end_overdue_pause(self) == WAITS
+
+        cdef Py_ssize_t end_bytes = 0 if waits else len_bytes
         if self.in_at == self.inbuf.used_bytes:
             self.note_piece(len_bytes)
 
@@ -589,6 +619,7 @@ cdef class Client(Pipeline):
             self._set_reading(True)
         if self.is_corked and not _awaits_node(self) and not _goes_on(self):
             self.is_corked = False
+        self.last_answer = None
         return 0
 
     cdef int _next(self, Span input, Py_ssize_t *taken_bytes) except -1:
@@ -727,6 +758,11 @@ cdef class Client(Pipeline):
     def transaction_aborted(self):
         """Whether EXEC will refuse: a command could not be queued."""
         return self.transaction is not None and self.transaction.broken
+
+    @property
+    def transaction_uses_channels(self):
+        """Whether a queued command may publish, or ask about subscribers."""
+        return self.transaction is not None and self.transaction.some_flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE) != 0
 
     @property
     def is_watching(self):

@@ -1,11 +1,18 @@
 from collections.abc import Callable
-from typing import final
+from typing import Literal, final
 
 from node.engine.proxy.forwarding import Client
 
 @final
-class Unjoined:
-    def __init__(self, gatherer: Callable[[Client, list[bytes]], bool], uses_all_keys: bool) -> None: ...
+class Question:
+    def __init__(
+        self,
+        gatherer: Callable[[Client, list[bytes]], bool],
+        scope: Literal["keys", "shards", "any"],
+        *,
+        ignores_writes: bool = False,
+        joined_names: frozenset[bytes] | None = None,
+    ) -> None: ...
     def __call__(self, client: Client, words: list[bytes]) -> bool: ...
 
 @final

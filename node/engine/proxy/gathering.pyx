@@ -2,13 +2,17 @@
 
 A command's *gatherer* (router/proxy/gatherers.py) says whom to ask and how to join. Only this first attempt is compiled: after a
 refusal or a broken connection, Python asks anew. That second attempt must see the same writes of the client. So the question is sent
-when the earlier writes are answered, and the later ones wait for it. Reads go on.
+when the earlier writes are answered, and the later ones wait for it. Reads go on, and so does all around a question that no write
+concerns.
+
+A WAIT for no copy, right behind a write, asks only that write's node. That mostly has no copy yet, and no other shard can lower a
+count of 0. After any other reply, Python asks anew. It then covers the later writes too, so its count is never too high.
 """
 
 cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
-from node.engine.memory.span cimport Span, span_of
+from node.engine.memory.span cimport Span, span_bytes, span_is, span_of
 from node.engine.proxy.backends cimport Backend
 from node.engine.proxy.frames cimport span_of_bytes
 from node.engine.proxy.pipeline cimport ALONE, TAKEN, WAITS, Request
@@ -22,40 +26,108 @@ cdef enum:
     PART_BYTES = 16 * 1024  # an estimate of one reply, such as the sketch of a HyperLogLog
 
 cdef tuple BROKEN = (UNSENT, UNKNOWN, SILENT)
+cdef tuple NO_COPY = (b":0\r\n", b"*2\r\n:0\r\n:0\r\n")
 
 
 cdef int try_gatherer(Pipeline client, Command command) except -1:
     """Returns TAKEN, WAITS or ALONE for the command in argv."""
-    gatherer = client.pool.gatherers.get(command.name)
-    if gatherer is None or client.lead is not None or client.pool.bypasses is not None:
+    if client.lead is not None or client.pool.bypasses is not None:
         return ALONE
-    if client.all_writes_end > client.first:
+    gatherer = client.pool.gatherers.get(command.name)
+    if gatherer is None:
+        return _try_empty_wait(client) if command.spec.proxy == "written_shards" else ALONE
+
+    cdef Question question = <Question> gatherer if type(gatherer) is Question else None
+    cdef bint ignores_writes = question is not None and question.ignores_writes
+    if client.all_writes_end > client.first and not ignores_writes:
         return client._wait_for_replies(0)
     if client._may_ask() == WAITS:
         return WAITS
-    if type(gatherer) is Unjoined and _ask_directly(client, (<Unjoined> gatherer).uses_all_keys):
-        return TAKEN
-    return TAKEN if gatherer(client, client.arguments()) else ALONE
+
+    cdef uint64_t barrier_end = client.barrier_end
+    if not (gatherer(client, client.arguments()) if question is None else question.ask(client)):
+        return ALONE
+    if ignores_writes:
+        client.barrier_end = barrier_end
+    return TAKEN
+
+
+cdef int _try_empty_wait(Pipeline client) except -1:
+    cdef int index
+    for index in range(1, client.argc - 1):
+        if not span_is(client.argv[index], "0"):
+            return ALONE
+    if client.all_writes_end <= client.first or client.carried_end > client.first or client.deferred_count:
+        return ALONE
+
+    # It may exceed the window by one, or the write could be answered before it is sent.
+    if (client.all_writes_end != client.next or client.routes != client.pool.version) and client._may_ask() == WAITS:
+        return WAITS
+
+    cdef uint64_t barrier_end = client.barrier_end
+    cdef int slot = client.requests[(client.all_writes_end - 1) & (client.room - 1)].slot
+    if not gather(client, (slot,), _if_no_copy, None, 1, None):
+        return ALONE
+    client.barrier_end = barrier_end
+    return TAKEN
+
+
+def _if_no_copy(list replies not None):
+    return replies[0] if replies[0] in NO_COPY else None
 
 
 @cython.final
-cdef class Unjoined:
-    """The gatherer of a question that needs no join if one primary has the whole answer. Python is then left out."""
+cdef class Question:
+    """A gatherer that is left out, and Python with it, when one primary's reply is the client's.
+
+    Args:
+        scope: who has the whole answer. "keys": the shard of a whole database. "shards": the only one. "any": each primary.
+        ignores_writes: no write of a client can change the answer.
+        joined_names: the question needs its gatherer if an argument is one of these, in lower case, or a pattern that may match one.
+    """
 
     cdef object gatherer
-    cdef bint uses_all_keys
+    cdef str scope
+    cdef bint ignores_writes
+    cdef frozenset joined_names
 
-    def __cinit__(self, gatherer, bint uses_all_keys):
+    def __cinit__(self, gatherer, str scope not None, *, bint ignores_writes=False, frozenset joined_names=None):
         self.gatherer = gatherer
-        self.uses_all_keys = uses_all_keys
+        self.scope = scope
+        self.ignores_writes = ignores_writes
+        self.joined_names = joined_names
 
-    def __call__(self, client, words):
-        return self.gatherer(client, words)
+    def __call__(self, Pipeline client not None, _words):
+        return self.ask(client)
+
+    cdef bint ask(self, Pipeline client) except -1:
+        return _ask_directly(client, self._sole_slot(client)) or self.gatherer(client, client.arguments())
+
+    # A slot of the primary that has the whole answer; -1 if there is none.
+    cdef int _sole_slot(self, Pipeline client) except -2:
+        if self.joined_names is not None and _may_name(client, self.joined_names):
+            return -1
+        if self.scope == "keys":
+            return client.home
+        if len(client.pool.backends) == 1:
+            return 0
+
+        slots = client.pool.links.routes.slots if self.scope == "any" else None
+        return slots[0] if slots else -1
 
 
-# Returns False unless one primary has the answer, and room for the question.
-cdef bint _ask_directly(Pipeline client, bint uses_all_keys) except -1:
-    cdef int slot = client.home if uses_all_keys else 0 if len(client.pool.backends) == 1 else -1
+cdef bint _may_name(Pipeline client, frozenset names) except -1:
+    cdef bytes word
+    cdef int index
+    for index in range(2, client.argc):
+        word = span_bytes(client.argv[index])
+        if c"*" in word or c"?" in word or c"[" in word or word.lower() in names:
+            return True
+    return False
+
+
+# Returns False unless there is a slot, and its primary has room for the question.
+cdef bint _ask_directly(Pipeline client, int slot) except -1:
     cdef Backend backend = None if slot < 0 else client.pool.find(slot, False, client)
     if backend is None or backend.is_full():
         return False

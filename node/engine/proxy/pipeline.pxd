@@ -71,7 +71,8 @@ cdef struct Request:
     bint muted  # CLIENT REPLY suppresses its reply
     bint reads  # a replica may serve it
     uint8_t was_lost  # a node may have executed it before its connection broke
-    uint8_t is_tried  # it is a blocking command (tried_pops.pyx)
+    uint8_t is_tried  # it was sent behind ROUTER-TRY (tried_pops.pyx)
+    uint8_t is_watched  # it is a WATCH or its transaction, which are never resent (watch_runs.pyx)
     bint is_gathered  # several nodes may answer it (gathering.pyx). After a failure, `slot` is that of the failed part
     uint32_t lead_count  # the commands ahead of its last one, whose replies are discarded: Pipeline.lead, and a transaction's
     uint32_t own_bytes  # of Pipeline.own_replies, which follow its reply
@@ -144,7 +145,9 @@ cdef class Pipeline(Requester):
     cdef uint64_t tried_end
     cdef uint64_t returned_first  # from here on, that run's requests are back in the input
     cdef int tried_count_max  # of the requests in its next run; 0: the next pop is known to wait
-    cdef public tuple last_count  # of a WAIT that was met: its words, its reply, and `input_bytes` then; None: there is none
+    cdef public tuple last_answer  # for known_replies.pyx: a request's words, its reply, and `input_bytes` when it was asked; or None
+    cdef public bint watches_alone  # its next WATCH runs alone, because the last one in a run has failed
+    cdef public object tracking_switch  # None: it does not track, or in a way that cannot pause (tracking_switch.pyx)
     cdef bint read_paused  # reading from its socket is paused
     cdef readonly bint leaves  # it has closed its sending side
     cdef readonly bint is_dismissed  # nothing more of it goes to a node. It is closed when its requests in flight are answered

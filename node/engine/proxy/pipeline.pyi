@@ -2,6 +2,7 @@ from typing import Any
 
 from node.engine.proxy.backends import Backend, Pool
 from node.engine.proxy.borrowed import NodeWait, NodeWatch
+from node.engine.proxy.tracking_switch import TrackingSwitch
 from node.engine.requests.reply import Reply
 from node.engine.requests.session import Session
 from node.engine.sockets.pump import Pump
@@ -30,7 +31,9 @@ class Pipeline(Session):
     leaves: bool
     home: int
     lead: bytes | None
-    last_count: tuple[list[bytes], bytes, int] | None
+    last_answer: tuple[list[bytes], bytes, int] | None
+    watches_alone: bool
+    tracking_switch: TrackingSwitch | None
     in_flight: int
     retry_count: int
     retry_ms: int
@@ -58,6 +61,8 @@ class Pipeline(Session):
     def is_carried(self) -> bool: ...
     def database_of(self, number: int) -> int: ...
     def is_gathered(self, number: int) -> bool: ...
+    def end_wait(self) -> None: ...
+    def is_watched(self, number: int) -> bool: ...
     def resend(self, number: int) -> bool: ...
     def answer(self, number: int, reply: bytes) -> None: ...
     def enter(self, pool: Pool) -> None: ...

@@ -11,8 +11,8 @@ Python objects. A request's first large argument is not copied, but sent from th
 A transaction is one request, and so is a question to all primaries (gathering.pyx). A reply of the router itself, such as PONG or
 QUEUED, waits in `own_replies` behind the last request before it.
 
-WATCH, a command that has to wait, or one that Python handles *runs alone*: the ring is empty, and the client is blocked until the
-reply. So its retries cannot meet the client's other requests.
+A WATCH whose end has not arrived, a command that has to wait, or one that Python handles *runs alone*: the ring is empty, and the
+client is blocked until the reply. So its retries cannot meet the client's other requests.
 
 A request is resent if a node refused it (its slot has moved, or there was a failover) or its connection broke. It keeps its place
 in the client's order. Meanwhile no new request is taken from this client, or two writes to one key could be reordered. For the
@@ -554,14 +554,19 @@ cdef class Pipeline(Requester):
             self.notes[UNBLOCK_NOTE] = self.node_wait.unblock
         return self.node_wait
 
+    def end_wait(self):
+        """Takes `begin_wait` back."""
+        if self.node_wait is not None:
+            self.node_wait = None
+            del self.notes[UNBLOCK_NOTE]
+
     def stop_waiting(self):
         """Called when the command has been answered or the client has disconnected."""
         cdef FirstAttempt attempt = self.attempt
         Session.stop_waiting(self)
         self.in_python = None
         if self.node_wait is not None:
-            self.node_wait = None
-            del self.notes[UNBLOCK_NOTE]
+            self.end_wait()
         if attempt is not None and _is_disconnected(self):
             self.attempt = None
             if attempt.has_borrowed:  # its command must not pop anything
@@ -968,6 +973,10 @@ cdef class Pipeline(Requester):
     def is_gathered(self, uint64_t number):
         """Whether this request must get its reply from Python, because it cannot simply be resent."""
         return self._lost_request(number).is_gathered
+
+    def is_watched(self, uint64_t number):
+        """Whether this request is a WATCH or its transaction, which must not be resent."""
+        return self._lost_request(number).is_watched != 0
 
     def resend(self, uint64_t number):
         """Resends a request to its slot's current node. Returns False if there is no connection to that node."""

@@ -1,4 +1,4 @@
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from node.engine.requests.steps import Steps
 
@@ -6,3 +6,4 @@ def read_values(reply: bytes) -> Steps[object]: ...
 def with_values(
     reply: bytes, names: frozenset[bytes], values_of: Callable[[], Mapping[str, str]]
 ) -> bytes: ...
+def added_pairs(replies: Sequence[bytes]) -> bytes: ...

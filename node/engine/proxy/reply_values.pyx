@@ -112,3 +112,22 @@ def with_values(bytes reply not None, frozenset names not None, values_of):
             pieces += [reply[copied_bytes:value_at], b"$%d\r\n%b\r\n" % (len(value), value)]
             copied_bytes = rest.at - begin
     return b"".join([*pieces, reply[copied_bytes:]]) if pieces else reply
+
+
+def added_pairs(replies):
+    """Encoded arrays of the same names, each with a number behind it, as one array with the sums."""
+    cdef Span rest
+    cdef uint8_t kind = 0
+    cdef Py_ssize_t index
+    cdef list names = [], sums = []
+    for reply in replies:
+        rest = span_of_bytes(reply)
+        for index in range(_number(_take_line(&rest, &kind)) // 2):
+            name = span_bytes(_take(&rest, _number(_take_line(&rest, &kind))))
+            if index == len(names):
+                names.append(name)
+                sums.append(0)
+            sums[index] += _number(_take_line(&rest, &kind))
+
+    pairs = [b"$%d\r\n%b\r\n:%d\r\n" % (len(name), name, total) for name, total in zip(names, sums)]
+    return b"*%d\r\n%b" % (2 * len(pairs), b"".join(pairs))

@@ -2,6 +2,7 @@
 
 Nothing behind it may take effect before it has its reply. Nor may a read run earlier, because it must see what the job's producer
 has written. So its *run* has only requests on the same connection. The node skips these when a tried command has to wait, or fails.
+No write follows a blocking read in its run, so that the read can go on waiting after a broken connection.
 
 The next request waits for the run's replies. What was skipped goes back into the client's input, and the pop then runs alone
 (blocking_commands.pyx). So does a pop that was refused, or not sent. The retries never send one, since it could block other clients.
@@ -28,7 +29,6 @@ from node.engine.proxy.pipeline cimport (
     SENT,
     TAKEN,
     WAITS,
-    Request,
     routing_of,
 )
 from node.engine.proxy.request_sizes cimport UNCHECKED_BYTES
@@ -56,12 +56,12 @@ cdef int try_pops(Pipeline client, Command command, Span input, Py_ssize_t *take
         return ALONE
 
     cdef bint is_in_pipeline = client.first != client.next or client.parser.at_bytes < input.len_bytes
-    if not is_in_pipeline or not _may_try(client) or not is_permitted(client, command):
+    if not is_in_pipeline or not may_send_run(client) or not is_permitted(client, command):
         return ALONE
 
     cdef int slot = slot_of_keys(client, command)
-    cdef Backend backend = None if slot < 0 else client.pool.find(slot, False, client)
-    if backend is None or not backend.tries or backend.lanes is not None or backend.is_full():
+    cdef Backend backend = None if slot < 0 else run_backend(client, slot)
+    if backend is None:
         return ALONE
     if client._may_ask() == WAITS:
         return WAITS
@@ -75,7 +75,7 @@ cdef int try_pops(Pipeline client, Command command, Span input, Py_ssize_t *take
     return TAKEN
 
 
-cdef bint _may_try(Pipeline client) except -1:
+cdef bint may_send_run(Pipeline client) except -1:
     cdef Pool pool = client.pool
     if not takes_runs(client) or client.parser.at_bytes > UNCHECKED_BYTES or client.leaves or client.node_watch is not None:
         return False
@@ -84,21 +84,36 @@ cdef bint _may_try(Pipeline client) except -1:
     return not (may_be_held(client) or client.deferred_count or max(client.barrier_end, client.carried_end) > client.first)
 
 
+cdef Backend run_backend(Pipeline client, int slot):
+    """The connection for a run; None if the slot's node takes none now."""
+    cdef Backend backend = client.pool.find(slot, False, client)
+    return None if backend is None or not backend.tries or backend.lanes is not None or backend.is_full() else backend
+
+
+cdef int end_run(Backend backend) except -1:
+    return backend.put(None, 0, False, span_of_bytes(END_OF_RUN))
+
+
 # Returns the length of the requests that it has taken.
 cdef Py_ssize_t _send_run(Pipeline client, Backend backend, Command command, int slot, Span input) except -1:
     cdef Py_ssize_t taken_bytes = client.parser.at_bytes
+    cdef bint has_blocking_read = only_reads(command)
     client.tried_first = client.next
-    _send_tried(client, backend, command, slot, span_of(input.at, taken_bytes))
+    send_tried(client, backend, slot, only_reads(command), span_of(input.at, taken_bytes))
     _count(client, command)
 
     while client.next - client.tried_first < <uint64_t> client.tried_count_max and client._has_window() and not backend.is_full():
         command = next_command(client, span_of(input.at + taken_bytes, input.len_bytes - taken_bytes), UNCHECKED_BYTES)
-        if command is None or not _send_behind(client, backend, command, span_of(input.at + taken_bytes, client.parser.at_bytes)):
+        if command is None or (has_blocking_read and not only_reads(command)):
             break
+        if not _send_behind(client, backend, command, span_of(input.at + taken_bytes, client.parser.at_bytes)):
+            break
+
+        has_blocking_read |= only_reads(command) and _request(client, client.next - 1).is_tried
         taken_bytes += client.parser.at_bytes
         _count(client, command)
 
-    backend.put(None, 0, False, span_of_bytes(END_OF_RUN))
+    end_run(backend)
     client.tried_end = client.returned_first = client.next
     client.tried_count_max = min(2 * client.tried_count_max, <int> WINDOW_MAX)
     return taken_bytes
@@ -109,27 +124,30 @@ cdef inline int _count(Pipeline client, Command command) except -1:
     return client._count(command)
 
 
-cdef inline bint _only_reads(Command command) noexcept:
+cdef bint only_reads(Command command) noexcept:
     return command.flags & (FLAG_READONLY | FLAG_WRITE) == FLAG_READONLY
+
+
+cdef bint is_plain(Command command, int routing) noexcept:
+    """Whether it is simply forwarded if its keys have one slot, and publishes nothing."""
+    return routing in (ROUTING_ONE, ROUTING_VALUES, ROUTING_SUM, ROUTING_PAIRS) and not command.flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE)
 
 
 # Sends the request in argv. Returns False if it cannot belong to the run that has this connection.
 cdef bint _send_behind(Pipeline client, Backend backend, Command command, Span raw) except -1:
     cdef int routing = routing_of(client.pool, command)
-    if routing not in (ROUTING_ONE, ROUTING_BLOCKING, ROUTING_VALUES, ROUTING_SUM, ROUTING_PAIRS):
-        return False
-
-    cdef int slot = -1 if command.flags & (FLAG_PUBSUB | FLAG_MAY_REPLICATE) else slot_of_keys(client, command)
+    cdef int slot = slot_of_keys(client, command) if routing == ROUTING_BLOCKING or is_plain(command, routing) else -1
     if slot < 0 or client.pool.find(slot, False, client) is not backend:
         return False
 
     if routing != ROUTING_BLOCKING or not can_block(client, command):
-        return client._send_one(slot, _only_reads(command), raw) == TAKEN
-    return is_permitted(client, command) and _send_tried(client, backend, command, slot, raw) == TAKEN
+        return client._send_one(slot, only_reads(command), raw) == TAKEN
+    return is_permitted(client, command) and send_tried(client, backend, slot, only_reads(command), raw) != NULL
 
 
-cdef int _send_tried(Pipeline client, Backend backend, Command command, int slot, Span raw) except -1:
-    cdef Request *request = client._begin(slot, _only_reads(command))
+cdef Request *send_tried(Pipeline client, Backend backend, int slot, bint reads, Span raw) except NULL:
+    """Sends the request in argv behind ROUTER-TRY."""
+    cdef Request *request = client._begin(slot, reads)
     client._keep_request(raw)
     request.len_bytes = <Py_ssize_t> (client.kept_from + client.kept.used_bytes - request.at_bytes)
     request.is_tried = True
@@ -147,7 +165,7 @@ cdef int _send_tried(Pipeline client, Backend backend, Command command, int slot
     request.state = SENT
     window_sent(&client.window, client.next - 1, <int> (client.next - 1 - client.first), client.engine.monotonic_ms)
     client.in_flight += 1
-    return TAKEN
+    return request
 
 
 # ----------------------------------------------------------------------------------------------- taking back
@@ -182,14 +200,8 @@ cdef bint _has_no_effect(Pipeline client, uint64_t number, Span outcome) except 
 
     cdef bytes why = span_bytes(outcome)
     if why == UNKNOWN or ErrorCause.UNCONFIRMED.explains(why):  # it may have run
-        return _has_only_reads(client, number)
+        return _request(client, number).reads
     return why == UNSENT or is_refusal_reply(outcome)
-
-
-cdef bint _has_only_reads(Pipeline client, uint64_t number) noexcept:
-    while number < client.returned_first and _request(client, number).reads:
-        number += 1
-    return number == client.returned_first
 
 
 # Returns the requests from this one on. Those in flight leave the ring when they come back.

@@ -4,6 +4,9 @@
     SET done 1              SKIPPED, like every request, once a tried command has not succeeded
     ROUTER-TRY              ends the client's *run*: the next requests are served again
 
+ROUTER-TRY WATCH begins a run that has its transaction too (proxy/watch_runs.pyx). Nothing is skipped if that WATCH fails, but EXEC
+then aborts. The end of the run also ends the watch, so that it cannot meet another client's transaction.
+
 It is no command of the table, because its end must never be refused.
 """
 
@@ -13,6 +16,7 @@ from node.engine.memory.buf cimport buf_append
 from node.engine.requests.dispatch cimport DISPATCHED, STALLED, dispatch_command
 from node.engine.requests.engine cimport PAUSE_NONE
 from node.engine.requests.routers cimport fence_refusal, is_router
+from node.engine.requests.transaction cimport Watch
 
 cdef enum:
     TRIED_BYTES_MAX = 128 * 1024  # twice what a proxy tries. The limits on a request's size do not look into ROUTER-TRY
@@ -28,6 +32,9 @@ cdef int dispatch_try(Session session, Command command) except -1:
         return _skip(session)
     if not _may_try(session) or not _is_short(session):
         return dispatch_command(session, command, True)
+
+    if session.argc > 1 and span_is(session.argv[1], "WATCH"):
+        return _watch(session, _unwrap(session))
 
     # A pop must not lie in a pause, where the node cannot see that its client leaves.
     if session.engine.pause_mode != PAUSE_NONE and session.engine.review_pauses() != PAUSE_NONE:
@@ -84,6 +91,18 @@ cdef int _try(Session session, Command command) except -1:
     return DISPATCHED
 
 
+cdef int _watch(Session session, Command command) except -1:
+    cdef Py_ssize_t mark = session.out.used_bytes
+    if dispatch_command(session, command, True) == STALLED:
+        return STALLED
+
+    if session.out.used_bytes == mark or session.out.data[mark] != c"+":
+        if session.watching is None:
+            session.watching = Watch(session.engine)
+        session.watching.broken = True
+    return DISPATCHED
+
+
 cdef int _begin_skipping(Session session) except -1:
     if session.notes is None:
         session.notes = {}
@@ -101,5 +120,7 @@ cdef int _end_run(Session session) except -1:
     if skips_requests(session):
         del session.notes["skips"]
         session.notes = session.notes or None  # the hot path looks no further
+    if session.watching is not None:
+        session.unwatch()
     session.reply_ok()
     return DISPATCHED

@@ -190,9 +190,9 @@ def send_audit_notice(Session session not None, Command command not None, int da
         _push(session, AUDIT_NOTICE + f"+{command.name}\r\n+{session.user.name.hex()}\r\n+{database}\r\n+{text}\r\n".encode("ascii"))
 
 
-# A router heeds notices only on the connections that its clients share. One that waits or watches is lent to a single client.
+# A router heeds notices only on the connections that its clients share. One that waits is lent to a single client.
 cdef inline bint _may_be_shared(Session session) except -1:
-    return session.waiting is None and session.watching is None and session.library_name == ROUTER_NAME
+    return session.waiting is None and session.library_name == ROUTER_NAME
 
 
 def send_throttle_notices(sessions):

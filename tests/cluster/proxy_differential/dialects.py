@@ -21,12 +21,20 @@ KEYLESS = (
     *("PING", "PING a b", "ECHO text", "UNWATCH", "CLIENT GETNAME", "ACL WHOAMI", "COMMAND GETKEYS GET k"),
     *(f"SCRIPT EXISTS {'0' * 40}", "SCRIPT LOAD return(1)", "PUBSUB NUMSUB nobody", "KEYS nothing"),
     *("CLIENT GETREDIR", "CLIENT TRACKINGINFO", "CLIENT TRACKING OFF", "WAIT 0 0"),
+    *("HELLO", "CONFIG GET list-compress-depth", "PUBSUB NUMSUB nobody none"),
     *("SUBSCRIBE a|UNSUBSCRIBE a", "PSUBSCRIBE a|PSUBSCRIBE b|PUNSUBSCRIBE b|PUNSUBSCRIBE"),
     *("SUBSCRIBE a|SUBSCRIBE b|PING|UNSUBSCRIBE a|SUBSCRIBE a|UNSUBSCRIBE b|UNSUBSCRIBE", "SUNSUBSCRIBE"),
+)
+# With OPTIN and no CLIENT CACHING ahead of a read, no invalidation comes among the replies.
+SWITCHES = (
+    "CLIENT TRACKING ON OPTIN|GET s0|CLIENT TRACKING OFF",
+    "CLIENT TRACKING ON OPTIN|CLIENT CACHING YES|PING|CLIENT TRACKING OFF|CLIENT CACHING YES",
+    "CLIENT TRACKING ON OPTIN|CLIENT TRACKING OFF|GET n0|CLIENT TRACKING ON OPTIN|CLIENT TRACKING OFF",
 )
 WAITS = ("BLPOP l0 0.002", "BLMOVE l0 l1 LEFT RIGHT 0.002", "BZPOPMIN z0 0.002", "BLPOP l0 -1")
 # A worker's pipeline. Most of its pops find a job, and nothing behind the others may run early or twice.
 JOBS = (*WAITS, *WAITS[:2], *("RPUSH l0 V V", "ZADD z0 3 M") * 2, "LLEN l0", "INCR n0", "BLPOP n0 0.002")
+WATCHES = ("WATCH s0", "WATCH s0|GET s0", "WATCH s0 n0|WATCH l0|GET n0|LLEN l0", "WATCH s0|UNWATCH|WATCH n0")
 READERS = {"s": "GET", "n": "GET", "p": "GET", "l": "LRANGE", "h": "HGETALL", "e": "SMEMBERS", "z": "ZRANGE"}
 
 Key = tuple[int, str]  # with its database
@@ -69,6 +77,7 @@ class Resp:
         self.chance, self.prefix, self.serial = chance, "", 0
         self._select_share = chance.choice((0, 0.3))
         self._job_tags: list[str] = []  # of the next requests, which are among JOBS
+        self._waits_next = False  # the last request may have been a write
         self.reset()
 
     def reset(self) -> None:
@@ -116,6 +125,9 @@ class Resp:
             tag = self._job_tags.pop()
             line = self._fill(chance.choice(JOBS), lambda: tag, keys)
             return Unit(command(line), [line.split()[0].lower()], keys)
+        if self._waits_next:
+            self._waits_next = False
+            return Unit(command("WAIT 0 0"), ["wait"])
         if chance.random() < self._select_share:
             return self._select()
 
@@ -133,12 +145,18 @@ class Resp:
         elif kind < 0.36:
             queued = [self._line(tag, keys) for _ in range(chance.randint(1, 4))]
             lines = ["MULTI", *queued, "DISCARD" if chance.random() < 0.1 else "EXEC"]
-            if may_wait and chance.random() < 0.3:
-                lines.insert(0, self._fill("WATCH s0", lambda: tag, keys))
+            if may_wait and chance.random() < 0.4:
+                lines[:0] = [
+                    self._fill(each, lambda: tag, keys) for each in chance.choice(WATCHES).split("|")
+                ]
+        elif kind < 0.38 and may_wait:
+            template = chance.choice((*SWITCHES, "WATCH s0|GET s0|UNWATCH"))
+            lines = [self._fill(each, lambda: tag, keys) for each in template.split("|")]
         elif kind < 0.47:
             lines = chance.choice(KEYLESS).split("|")
         else:
             lines = [self._line(tag, keys)]
+            self._waits_next = chance.random() < 0.1
         names = [line.split()[0].lower() for line in lines]
         return Unit(b"".join(map(command, lines)), names, keys, may_abort=names[0] == "watch")
 

@@ -65,7 +65,7 @@ class Client:
             return rest if kind == b"+" else RuntimeError(rest.decode())
         if kind == b":":
             return int(rest)
-        if kind == b"$":
+        if kind in (b"$", b"="):
             return None if rest == b"-1" else (await self.exactly(int(rest) + 2))[:-2]
         assert kind in (b"*", b">"), line
         return [await self.reply() for _ in range(int(rest))]

@@ -7,6 +7,7 @@ import pytest
 from foundation.slots import slot_of
 from node.engine.requests.basics import refusal_at_replica
 from tests.router.proxy.counting_shards import CLOSED, HANG_UP, HOLD, TIMEOUT_MS, Shards
+from tests.support.waiting import until
 
 ALL_AT_S, ALL_AT_T = ((0, 16_383, "s"),), ((0, 16_383, "t"),)
 SLOT_OF_S = slot_of(b"s")
@@ -52,7 +53,9 @@ async def test_a_count_on_idle_connections_starts_no_task(shards, monkeypatch):
 @pytest.mark.parametrize(
     ("lines", "count"),
     [
-        ("SET s 1|WAIT 0 0", 1),
+        ("WAIT 1 0|GET s|WAIT 1 0", 1),
+        ("WAIT 1 0|GET s|READWRITE|WAIT 1 0", 2),  # it has waited in between, for any time
+        ("WAIT 1 0|FUNCTION FLUSH|WAIT 1 0", 2),
         ("WAIT 1 0|WAIT 1 0|WAIT 1 0", 1),
         ("WAIT 1 0|SET s 1|WAIT 1 0", 2),
         ("WAIT 2 1|WAIT 2 1", 2),
@@ -72,6 +75,34 @@ async def test_a_wait_for_no_copy_behind_a_write_has_the_nodes_count(shards, lin
     client = await shards.client("SET s 1")
     shards.a.counts = [count]
     assert await client("SET s 1 NX", line) == count
+
+
+@pytest.mark.parametrize(("line", "count"), [("WAIT 0 0", 0), ("WAITAOF 0 0 0", [0, 0])])
+async def test_no_copy_at_the_last_writes_shard_is_the_count(shards, line, count):
+    client = await shards.client("SET s 1", "SET t 1")
+    shards.a.counts = [count]
+    assert await client("SET s 2", line) == count
+    assert (shards.a.asked, shards.b.asked) == ([line], [])
+
+
+async def test_any_other_count_there_is_not_too_high(shards):
+    client = await shards.client("SET s 1", "SET t 1")
+    shards.a.counts, shards.b.counts = [2], [1]
+    assert await client("SET s 1 NX", "WAIT 0 0") == 1
+    assert shards.session_of(client).node_wait is None
+
+    shards.promote("s", "c")
+    assert await client("SET s 1 NX", "WAIT 0 0") == 0
+
+
+async def test_a_wait_that_arrives_during_a_count_gets_its_own(shards):
+    client = await waiting_client(shards, "WAIT 1 0", 2)
+    session = shards.session_of(client)
+    await client.send("WAIT 1 0")
+    await until(lambda: session.taken_bytes < session.input_bytes)
+
+    await shards.a.answer(1)
+    assert [await client.read(), await client.read()] == [1, 2]
 
 
 async def test_a_shard_counts_until_its_writes_have_as_many_copies_as_are_asked_for(shards):

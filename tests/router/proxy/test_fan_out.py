@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from client.topology import Address
+from node.engine.proxy.scan_steps import AT_TARGET, scan_slot, scanned
 from router.proxy.attempts import redirection
 from router.proxy.dedicated_connections import shortened, waits
 from router.proxy.fan_out import join_of
-from router.proxy.slot_commands import AT_TARGET, scan_slot, scanned
 
 
 @pytest.mark.parametrize(

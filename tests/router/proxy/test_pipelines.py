@@ -12,6 +12,7 @@ from client.resp import encode_command
 from node.commands import all_commands
 from node.replication.failover_command import FOREVER_MS
 from router.proxy import command_routing
+from router.proxy.client_tracking import is_paused
 from router.proxy.command_routing import routing_of, rule_of
 from tests.node.replication.parts import Client
 from tests.router.proxy.one_shard import proxy_for
@@ -22,10 +23,10 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 # The commands that wait for their client's earlier reads, by the reason. So does what is for administrators.
+# The others do so only to wait for something themselves, to change the login or the protocol, or to get a
+# node connection: a WATCH whose end has not arrived, and the first CLIENT TRACKING ON.
 STOPS = {
-    "a connection sends it once": "auth hello reset quit asking readonly readwrite client|prefix",
-    "it takes a node connection of its own": "watch",
-    "only a node can count the copies, once the earlier writes have run": "wait waitaof",
+    "a connection sends it once": "auth reset quit asking readonly readwrite client|prefix",
     "it changes every shard": (
         "flushdb flushall invalidate script|flush function|delete function|flush function|load"
         " function|restore auditlog|delete-by-pattern"
@@ -34,10 +35,9 @@ STOPS = {
     "it is a long report": "memory|compression memory|doctor memory|malloc-stats memory|purge",
     "it is for routers": "memcached",
 }
-# Those whose requests in the benchmarks would not wait, or would also change the connection.
+# Those whose requests in the benchmarks would not wait, or are not the usual ones.
 LINES = {
-    "client|tracking": "CLIENT TRACKING ON OPTIN",
-    "client|caching": "CLIENT CACHING YES|GET k",
+    "watch": "WATCH k|UNWATCH|WATCH k|GET k|MULTI|SET k 1|EXEC",
     "xread": "XADD s * f v|XREAD BLOCK 1000 STREAMS s 0",
     "xreadgroup": "XADD s * f v|XREADGROUP GROUP g c BLOCK 1000 STREAMS s >",
 }
@@ -96,7 +96,6 @@ async def goes_on(scene, spec):
     session = await scene.session_of(client)
 
     opening = encoded("FLUSHALL|XGROUP CREATE s g 0 MKSTREAM")
-    opening += encoded(LINES["client|tracking"]) * (spec.name == "client|caching")
     await ask(client, opening + made.model + made.copies)
     for _ in range(2):  # the router learns its way
         await ask(client, first)
@@ -254,14 +253,15 @@ async def lose_connection_under(scene, client, lines):
     scene.node.engine.unpause()
 
 
-async def test_a_stream_read_outlasts_a_broken_connection(scene):
+@pytest.mark.parametrize(("line", "reply"), [("GET k", b"2"), ("INCR k", 3), ("SET k 3", b"OK")])
+async def test_a_stream_read_outlasts_a_broken_connection(scene, line, reply):
     client, other = await scene.connect(), await scene.connect(scene.node_address)
     await ask(client, encoded("SET k 1"))
-    await lose_connection_under(scene, client, "XREAD BLOCK 0 STREAMS s 0|GET k")
+    await lose_connection_under(scene, client, f"XREAD BLOCK 0 STREAMS s 0|{line}")
 
     await scene.until_waiting()
     await ask(other, encoded("SET k 2|XADD s 1-1 f v"))
-    assert [await client.reply() for _ in range(3)] == [None, [[b"s", [[b"1-1", [b"f", b"v"]]]]], b"2"]
+    assert [await client.reply() for _ in range(3)] == [None, [[b"s", [[b"1-1", [b"f", b"v"]]]]], reply]
 
 
 async def test_a_pop_that_may_have_run_is_not_sent_again(scene):
@@ -272,3 +272,164 @@ async def test_a_pop_that_may_have_run_is_not_sent_again(scene):
     with pytest.raises(trio.BrokenResourceError):
         await client.reply()
     assert await pipeline(scene.address, "LLEN q") == [2]
+
+
+async def test_a_watched_transaction_that_may_have_run_is_not_sent_again(scene):
+    """Without its WATCH, this one could be repeated."""
+    client = await scene.connect()
+    await ask(client, encoded("SET k 1"))
+    await lose_connection_under(scene, client, "WATCH k|MULTI|SET k 2|EXEC")
+
+    with pytest.raises(trio.BrokenResourceError):
+        [await client.reply() for _ in range(5)]
+    assert await pipeline(scene.address, "GET k") == [b"1"]
+
+
+async def test_a_watched_transaction_that_was_refused_fails_as_after_a_change(scene):
+    client = await scene.connect()
+    await ask(client, encoded("SET k 1"))
+    run = encoded("WATCH k|MULTI|INCR k|EXEC")
+
+    scene.node.engine.read_only = True
+    assert await ask(client, run) == [b"OK", b"OK", b"QUEUED", []]
+    scene.node.engine.read_only = False
+    assert [(await ask(client, run))[-1] for _ in range(2)] == [[2], [3]]
+
+
+@pytest.mark.parametrize("database", [0, 1])
+async def test_no_watch_of_a_pipeline_meets_another_client(scene, database):
+    """Each client breaks every second watch itself. Another client's writes must break none unseen."""
+
+    async def count(client):
+        run = "WATCH k|GET k|MULTI|INCR k|EXEC|WATCH k|SET k 0 NX|INCR k|MULTI|DEL k|EXEC|MULTI|INCR n|EXEC"
+        for _ in range(20):
+            replies = await ask(client, encoded(run) * 10)
+            for at in range(0, len(replies), 14):
+                _, before, _, _, after, *_, broken, _, _, plain = replies[at : at + 14]
+                assert after in ([], [int(before) + 1])
+                assert broken == []
+                assert plain != []
+
+    clients = [await scene.connect() for _ in range(3)]
+    for client in clients:
+        await ask(client, encoded(f"SELECT {database}|SET k 0"))
+    connections = set(scene.node.pump.sessions)
+
+    async with trio.open_nursery() as nursery:
+        for client in clients:
+            nursery.start_soon(count, client)
+    assert set(scene.node.pump.sessions) == connections
+
+
+async def test_hello_in_a_pipeline_has_the_protocol_that_is_in_force(scene):
+    ours, theirs = await scene.connect(), await scene.connect(scene.node_address)
+    requests = encoded("HELLO|GET k|HELLO 2|HELLO 3|HELLO|HELLO 3|HELLO 2|HELLO|HELLO 4|HELLO 3|RESET|HELLO")
+
+    async def protocols(client):
+        await send(client, [*requests, encode_command("ECHO", "end")])
+        lines = []
+        while (line := await client.line()) != b"end":
+            lines.append(line)
+        return [(lines[at - 10][:1], lines[at + 1]) for at, line in enumerate(lines) if line == b"proto"]
+
+    assert await protocols(ours) == await protocols(theirs) != []
+
+
+async def test_questions_that_no_write_concerns_go_on_among_writes(scene):
+    client = await scene.connect()
+    session = await scene.session_of(client)
+    requests = encoded("INCR n|CONFIG GET maxmemory|INCR n|PUBSUB NUMSUB a|INCR n")
+    await ask(client, requests)
+
+    end_bytes = session.input_bytes + sum(map(len, requests))
+    scene.node.engine.pause(FOREVER_MS, True)
+    await send(client, requests)
+    await until(lambda: session.taken_bytes == end_bytes)
+
+    scene.node.engine.unpause()
+    scene.node.pump.resume_stalled()
+    assert [await client.reply() for _ in requests] == [4, [b"maxmemory", b"0"], 5, [b"a", 0], 6]
+
+
+async def tracking_client(scene):
+    """A client in RESP3 that has read `k` with tracking, and its session at the router."""
+    client = await scene.connect()
+    session = await scene.session_of(client)
+    await ask(client, encoded("SET k 1"))
+    await send(client, encoded("HELLO 3|CLIENT TRACKING ON|GET k|ECHO end"))
+    while await client.line() != b"end":
+        pass
+    return client, session
+
+
+async def test_tracking_that_is_off_sends_no_invalidation_until_it_is_on_again(scene, monkeypatch):
+    monkeypatch.setattr(scene.router.proxy.states, "review_pauses", lambda: None)
+    (client, session), writer = await tracking_client(scene), await scene.connect(scene.node_address)
+    pool = session.pool
+
+    await ask(client, encoded("CLIENT TRACKING OFF"))
+    await ask(writer, encoded("SET k 2"))
+    assert await ask(client, encoded("GET k")) == [b"2"]
+    [line, info] = await ask(await scene.connect(), encoded(f"CLIENT LIST ID {session.id}|INFO clients"))
+    assert b" redir=-1 " in line
+    assert b"tracking_clients:0" in info
+
+    assert await ask(client, encoded("CLIENT TRACKING ON|GET k")) == [b"OK", b"2"]
+    await ask(writer, encoded("SET k 3"))
+    assert await client.reply() == [b"invalidate", [b"k"]]
+    assert session.pool is pool
+
+
+async def test_the_invalidation_for_a_write_comes_before_tracking_is_off(scene):
+    client, _ = await tracking_client(scene)
+    await send(client, encoded("INCR k|CLIENT TRACKING OFF"))
+    assert [await client.reply() for _ in range(3)] == [2, [b"invalidate", [b"k"]], b"OK"]
+
+
+@pytest.mark.parametrize("line", ["", "AUTH app secret", "CLIENT GETREDIR", "CLIENT CACHING YES", "WATCH k"])
+async def test_tracking_that_stays_off_gives_its_connections_up(scene, line):
+    for users in (scene.node.users, scene.router.users):
+        users.set_user("app", ["on", ">secret", "~*", "+get"])
+    client, session = await tracking_client(scene)
+
+    await ask(client, encoded(f"CLIENT TRACKING OFF|{line or 'PING'}"))
+    if not line:
+        await until(lambda: not is_paused(session))
+    assert not session.pool.tracks
+    assert await ask(client, encoded("GET k")) == [b"1"]
+
+
+async def test_a_client_that_is_never_idle_gives_them_up_too(scene):
+    client, session = await tracking_client(scene)
+    scene.node.engine.pause(FOREVER_MS, True)
+    await send(client, encoded("CLIENT TRACKING OFF|GET k"))
+    await until(lambda: is_paused(session) and session.has_request_under_way)
+
+    scene.router.proxy.states.review_pauses()
+    await send(client, encoded("INCR k"))
+    await until(lambda: session.taken_bytes < session.input_bytes)
+    scene.node.engine.unpause()
+    scene.node.pump.resume_stalled()
+
+    assert [await client.reply() for _ in range(3)] == [b"OK", b"1", 2]
+    assert not session.pool.tracks
+
+
+@pytest.mark.parametrize(
+    ("line", "is_held"),
+    [("SET k 1", False), ("PUBLISH c m", True), ("PUBSUB NUMSUB c", True), ("EVAL return 0", True)],
+)
+async def test_a_subscription_holds_only_the_transactions_that_concern_it(scene, monkeypatch, line, is_held):
+    monkeypatch.setattr("router.proxy.state_changes.OTHERS_WAIT_S", 60)
+    listener, client = await scene.session_of(await scene.connect()), await scene.connect()
+    session = await scene.session_of(client)
+    await ask(client, encoded(f"GET k|MULTI|{line}"))
+
+    changes = scene.router.proxy.states.changes
+    changes.begin(listener, hears_writes=False)
+    await send(client, encoded("EXEC"))
+    await until(lambda: not session.in_transaction or session.taken_bytes < session.input_bytes)
+    assert session.in_transaction == is_held
+
+    changes.forget(listener)
+    assert len(await client.reply()) == 1

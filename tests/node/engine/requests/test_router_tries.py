@@ -53,3 +53,14 @@ def test_a_client_cannot_try(ours):
     ours.session.name = b""
     replies = ours.feed(b"RPUSH q job\r\nROUTER-TRY BLPOP q 0\r\n" + END + b"LLEN q\r\n").splitlines()
     assert [reply.split()[0] for reply in replies] == [b":1", b"-ERR", b"-ERR", b":1"]
+
+
+def test_a_transaction_aborts_behind_a_tried_watch_that_was_refused(ours):
+    ours.feed(b"ACL SETUSER default resetkeys ~n\r\n")
+    replies = ours.feed(b"ROUTER-TRY WATCH k\r\nMULTI\r\nINCR n\r\nEXEC\r\n" + END).splitlines()
+    assert [reply.split()[0] for reply in replies] == [b"-NOPERM", b"+OK", b"+QUEUED", b"*-1", b"+OK"]
+
+
+def test_no_watch_outlasts_its_run(ours):
+    assert ours.feed(b"ROUTER-TRY WATCH k\r\nSET k 1\r\n" + END) == b"+OK\r\n" * 3
+    assert ours.feed(b"MULTI\r\nINCR k\r\nEXEC\r\n").endswith(b":2\r\n")
