@@ -460,11 +460,11 @@ def _unanswered(client: Client) -> list[Unanswered]:
 
 def _end_watches(client: Client) -> None:
     """Answers each WATCH, and its transaction if that has not run (node/engine/proxy/watch_runs.pyx)."""
+    client.watches_alone = True  # a slot may be moving key by key, and only that way follows ASK
     for each in _unanswered(client):
         if not each.is_watched or client.closing:
             continue
 
-        client.watches_alone = True  # only that way follows ASK
         if each.reads:
             client.answer(each.number, each.why if each.was_executed else b"+OK\r\n")
         elif not (each.is_lost or each.was_executed):
