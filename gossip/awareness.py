@@ -21,7 +21,7 @@ FALSE_ALARM_INTERVALS: Final = 5
 """One of them is forgotten in this many probe intervals."""
 
 
-@dataclass(slots=True)
+@dataclass  # without slots, so that INFO can watch it
 class Awareness:
     """A saturating counter in 0..limit. 0 is healthy."""
 

@@ -152,7 +152,7 @@ class _ReplayWindow:
         return True
 
 
-@dataclass(slots=True)
+@dataclass  # without slots, so that INFO can watch it
 class Seal:
     """Encrypts (`close`) and decrypts (`open`) the messages of one member.
 

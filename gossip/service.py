@@ -315,9 +315,22 @@ class Service(Membership):
             is_open=self._is_open(),
         )
 
+    def statistics_owners(self) -> tuple[object, ...] | None:
+        """The objects and dicts behind `statistics`, except `news_waiting`; None if it reads others too."""
+        tunnels = () if self._tunnels is None else self._tunnels.incoming
+        if tunnels or self._admits_anybody:
+            return None
+        core = self.core
+        owners = (self, self._counts, self._dropped, self._seal, core.voting, core.detector.awareness)
+        return owners if self._tunnels is None else (*owners, tunnels)
+
+    @property
+    def _admits_anybody(self) -> bool:
+        return self._is_exposed and not (self.admits or self.admits_without_key)
+
     def _is_open(self) -> bool:
         """Whether any machine that reaches the bus could join, without a key or a password."""
-        if not self._is_exposed or self.admits or self.admits_without_key:
+        if not self._admits_anybody:
             return False
 
         handover = self.handover()

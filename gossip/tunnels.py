@@ -91,14 +91,14 @@ class Tunnels:
         self._nursery = nursery
         self._fallback = Fallback(self._config.probe_timeout_ms)
         self._outgoing: dict[Address, _Outgoing] = {}
-        self._incoming: dict[str, _Incoming] = {}
+        self.incoming: dict[str, _Incoming] = {}
         self._notices: dict[Address, list[bytes]] = {}
 
     def without_udp(self) -> tuple[Address, ...]:
         """The bus addresses from which datagrams arrive only through a tunnel."""
-        if not self._incoming:
+        if not self.incoming:
             return ()
-        return tuple(sorted(each.address for each in self._incoming.values() if each.is_proven))
+        return tuple(sorted(each.address for each in self.incoming.values() if each.is_proven))
 
     def reaches(self, address: Address) -> bool:
         """Whether our tunnel to that address is connected."""
@@ -199,7 +199,7 @@ class Tunnels:
             self._open((message.host, message.bus_port), misses_answers=False)
 
         # UDP from the sender arrives, so its tunnel to us is needless.
-        if by_udp and (tunnel := self._incoming.pop(envelope.sender, None)) is not None:
+        if by_udp and (tunnel := self.incoming.pop(envelope.sender, None)) is not None:
             tunnel.scope.cancel()
             if tunnel.is_proven and not self.without_udp():
                 _log.info("UDP arrives again")
@@ -249,19 +249,19 @@ class Tunnels:
             raise PeerError("type", f"a tunnel began with {type(hello).__name__}")
 
         # A sender has one tunnel to us, so a new one replaces the old.
-        if sender in self._incoming:
-            self._incoming[sender].scope.cancel()
-        elif len(self._incoming) >= TUNNELS_MAX:
+        if sender in self.incoming:
+            self.incoming[sender].scope.cancel()
+        elif len(self.incoming) >= TUNNELS_MAX:
             raise PeerError("size", f"more than {TUNNELS_MAX} tunnels")
 
-        tunnel = self._incoming[sender] = _Incoming((hello.host, hello.bus_port))
+        tunnel = self.incoming[sender] = _Incoming((hello.host, hello.bus_port))
         try:
             with tunnel.scope:
                 await self._read(reader, tunnel, source)
             self._host.on_closed(sender)
         finally:
-            if self._incoming.get(sender) is tunnel:
-                del self._incoming[sender]
+            if self.incoming.get(sender) is tunnel:
+                del self.incoming[sender]
 
     async def _read(self, reader: FrameReader, tunnel: _Incoming, source: Address) -> None:
         proof = BlockProof(self._host.now_ms())

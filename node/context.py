@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from node.cluster.member import ClusterMember
     from node.cluster.member_node import ClusterNode
     from node.cluster.settings import ClusterSettings
+    from node.engine.reports.info_sections import Sources
     from node.engine.requests.engine import Engine
     from node.engine.requests.session import Session
     from node.engine.sockets.pump import Pump
@@ -32,7 +33,8 @@ if TYPE_CHECKING:
     from node.recorders.slow_log import SlowCommands
     from node.replication.manager import ReplicationManager
 
-# Fields of one section of INFO, in order. Values are shown with str(); bools as 1 and 0.
+# Fields of one section of INFO, in order. Values are shown with str(); bools as 1 and 0. A Part is one, whose
+# text is kept (node/engine/reports/kept.pyx).
 type InfoSection = Callable[[], Iterable[tuple[str, object]]]
 
 
@@ -41,9 +43,11 @@ class ProcessContext(Protocol):
 
     Attributes:
         active_expiry: whether the active expiry cycle runs; DEBUG can turn it off.
+        info_sources: what INFO keeps about this process. It begins as None.
     """
 
     active_expiry: bool
+    info_sources: Sources | None
 
     @property
     def engine(self) -> Engine: ...

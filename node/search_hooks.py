@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, cast
 
 from node.engine.memory.checkpoints import is_halted
+from node.engine.reports.kept import checked, keep_while_none
+from node.network.shown_topology import shown_topology
 from node.snapshots.saved_indexes import CATALOG_FIELD, GRAPH_FIELD
 
 if TYPE_CHECKING:
@@ -73,15 +75,26 @@ class LazyIndexes:
             service.indexes.unsent = True
 
 
+def _shown_service(engine: Engine) -> SearchService | None:
+    """`used_service`. INFO keeps its absence until the node or its cluster may have got an index."""
+    service = used_service(engine)
+    if service is None and not is_halted():
+        keep_while_none(engine, "search")
+        cluster = checked(getattr, engine.context, "cluster", None)
+        if (role := getattr(cluster, "shard_role", None)) is not None:
+            shown_topology(role.service)
+    return service
+
+
 def search_info(engine: Engine) -> Iterator[tuple[str, object]]:
     """The section `search` of INFO."""
-    if service := used_service(engine):
+    if service := _shown_service(engine):
         yield from service.info_fields()
 
 
 def stemmer_fields(engine: Engine) -> Iterator[tuple[str, object]]:
     """For the server section of INFO, once the node has a text index."""
-    if used_service(engine):
+    if _shown_service(engine):
         from node.search.languages import loaded_release  # noqa: PLC0415
 
         if release := loaded_release():

@@ -74,6 +74,8 @@ from node.databases import MemberDatabases, stored_count
 from node.engine.files.log_writer import LogWriter
 from node.engine.memory.alloc import keep_pages
 from node.engine.memory.checkpoints import Job, stop_halted, when_open
+from node.engine.reports.info_sections import Sources, unix_us
+from node.engine.reports.kept import Part
 from node.engine.requests.pubsub import close_with_handover
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
@@ -246,19 +248,20 @@ class Node:
             self.pump, self._primary_address, self._node_addresses, lambda: self.users.member_login
         )
 
+        self.info_sources: Sources | None = None
         self.info_sections: Mapping[str, InfoSection] = {
-            "memory": self.memory.info_fields,
-            "tiering": self.tiering.info_fields,
-            "server": lambda: (
-                *self._certificates.info_fields(),
-                *crash_fields(),
-                *self._clock.info_fields(),
-                *stemmer_fields(self.engine),
+            "memory": Part(self.memory.info_fields),
+            "tiering": Part(self.tiering.info_fields),
+            "server": Part(
+                self._certificates.info_fields,
+                crash_fields,
+                self._clock.info_fields,
+                partial(stemmer_fields, self.engine),
             ),
-            "replication": lambda: report.info_fields(self.replication, boottime_ms()),
-            "syncs": lambda: report.sync_fields(self.replication),
+            "replication": Part(partial(report.info_fields, self.replication, boottime_ms)),
+            "syncs": Part(partial(report.sync_fields, self.replication)),
             "replicacalls": lambda: self.replication.replica_calls.fields,
-            "persistence": lambda: (*self.persistence.info_fields(), *self._scheduler.info_fields()),
+            "persistence": Part(self.persistence.info_fields, self._scheduler.info_fields),
         }
 
         self.service: Service | None = None
@@ -371,9 +374,7 @@ class Node:
     def _find_user(self, name: str) -> object | None:
         return self.users.engine_user(name)
 
-    def clock_us(self) -> int:
-        """Unix time in microseconds."""
-        return time.time_ns() // 1000
+    clock_us = staticmethod(unix_us)
 
     def _on_close(self, session: Session) -> None:
         for listener in self._close_listeners:
@@ -672,13 +673,14 @@ class Node:
         assert settings is not None
         self.info_sections = {
             **self.info_sections,
-            "cluster": lambda: [
-                *cluster.info_fields(),
-                *hot_keys.info_fields(),
-                *follow.info_fields(),
-                *settings.info_fields(),
-                *cluster_users.info_fields(),
-            ],
+            "cluster": Part(
+                cluster.shard_role.info_fields,
+                cluster.gossip_fields,
+                hot_keys.info_fields,
+                follow.info_fields,
+                settings.info_fields,
+                cluster_users.info_fields,
+            ),
         }
 
         await nursery.start(follow.jobs.run)

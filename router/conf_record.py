@@ -5,9 +5,7 @@ The launcher writes it, to tell a deleted line from a setting of --set. Routers 
 
 from __future__ import annotations
 
-import os
 from dataclasses import dataclass, field
-from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -51,30 +49,6 @@ class ConfRecord:
 def read_drop_in_record(directory: Path) -> ConfRecord | None:
     """None if the cluster in `directory` is no drop-in with a file. Raises as `read_conf_record`."""
     return read_conf_record(directory, CONF_RECORD) or read_conf_record(directory, OWN_CONF_RECORD)
-
-
-def drop_in_conf_path(directory: Path) -> str | None:
-    """The `path` of `read_drop_in_record`. Each INFO asks, so a record is read only when it has changed.
-
-    Raises:
-        Failed, OSError: the record cannot be read.
-    """
-    for name, file in _record_files(directory):
-        if os.access(file, os.F_OK):
-            found = os.stat(file)
-            return _recorded_path(directory, name, found.st_ino, found.st_ctime_ns, found.st_size)
-    return None
-
-
-@lru_cache(maxsize=1)
-def _record_files(directory: Path) -> tuple[tuple[str, str], ...]:
-    return tuple((name, str(directory / name)) for name in (CONF_RECORD, OWN_CONF_RECORD))
-
-
-@lru_cache(maxsize=1)
-def _recorded_path(directory: Path, name: str, *_identity: int) -> str | None:
-    record = read_conf_record(directory, name)
-    return None if record is None else record.path
 
 
 def read_conf_record(directory: Path, name: str) -> ConfRecord | None:

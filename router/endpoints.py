@@ -36,6 +36,7 @@ from client.tls import present_tls
 from client.topology import Address, BadView, parse_info
 from node.cluster.time_limits import DIAL_S, ROUTERS_MS
 from node.engine.proxy.pump import has_closed, unread_bytes
+from node.engine.reports.kept import keep_until_changed, live
 from node.engine.requests.reply import OK, ROUTER_NAME, Reply
 from node.engine.sockets.connections import DENIED, NOT_ALLOWED
 from node.engine.sockets.leaving import asks_for_no_reply
@@ -304,6 +305,7 @@ class Endpoints:
 
     def info_fields(self) -> Iterable[tuple[str, object]]:
         """For the section `cluster` of INFO."""
+        keep_until_changed(self, self._config, self.carrier.load)
         to_replicas = sum(count for led, count in self.carrier.load.items() if led.reads)
         return (
             ("grapevine_primary_port", self._config.integer("router-primary-port")),
@@ -311,8 +313,8 @@ class Endpoints:
             ("grapevine_sentinel_port", self._config.integer("sentinel-port")),
             ("grapevine_clients_to_primary", self.carrier.load.total() - to_replicas),
             ("grapevine_clients_to_replicas", to_replicas),
-            ("grapevine_clients_without_primary", len(self._held)),
-            ("grapevine_tunnel_channels", self._tunnels.channel_count),
+            ("grapevine_clients_without_primary", live(len, self._held)),
+            ("grapevine_tunnel_channels", live(getattr, self._tunnels, "channel_count")),
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:

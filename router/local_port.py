@@ -19,6 +19,7 @@ from client.ports import BUS_OFFSET
 from node.config.config import Config, StartError
 from node.config.local_config import read_local_config
 from node.config.service_parameters import LOCAL_CONFIG, LOCAL_PORT, OWN_PORT
+from node.engine.reports.kept import checked, keep_until_changed
 from node.network.client_ports import listener_context
 from node.network.listeners import PortTaken, listening
 from node.network.member_tls import watch_tls_files
@@ -67,7 +68,9 @@ class LocalPort:
 
     def info_fields(self) -> Iterable[tuple[str, object]]:
         """For the section `cluster` of INFO."""
+        keep_until_changed(self)
         if self._port or self._lines:
+            checked(len, self._closed)  # it only shrinks
             yield "grapevine_local_port", self._port
             yield "grapevine_local_taken", ",".join(each.name for each in self._closed)
 

@@ -8,6 +8,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
 from client.inspection.crossslot import moved_remedy
+from node.engine.reports.kept import keep_until_changed
 from router.hints import Hints
 from router.proxy.slot_map import is_application
 
@@ -86,7 +87,9 @@ class RedirectedClients:
     def info_fields(self, sessions: Reversible[Session]) -> Iterator[tuple[str, object]]:
         """For INFO cluster, until those clients use the proxy. `sessions`: the open ones, by age."""
         if not self._errors:
+            keep_until_changed(self)
             return
+
         is_quiet = self._clock_s() - self._last_s >= QUIET_S
         newer = takewhile(lambda each: each.id > self._last_id, reversed(sessions))
         self._proxy_was_used = self._proxy_was_used or any(map(is_application, newer))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import random
 import socket
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -12,6 +13,7 @@ import trio
 from client.call import call
 from client.connection import NoAnswer
 from client.topology import BadView, parse_info
+from node.engine.reports.kept import keep_until_changed
 from node.network.endpoints import member_address
 from router.sentinel_choice import Chooser, Offer, is_drop_in
 
@@ -43,6 +45,11 @@ class SentinelPeers:
     @property
     def own_offer(self) -> Offer:
         return Offer.of(self._config, self._chooser.choice)
+
+    def info_fields(self) -> Iterator[tuple[str, object]]:
+        """For the section `cluster` of INFO."""
+        keep_until_changed(self._config, self._chooser)
+        return self.own_offer.info_fields()
 
     def sentinel_ports(self) -> dict[str, int]:
         """The Sentinel ports of the other live routers, by id."""

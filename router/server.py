@@ -21,6 +21,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -57,10 +58,11 @@ from node.config.command_line import EPILOG, ServerParser
 from node.config.config import Config, ConfigError, StartError
 from node.config.service_parameters import OWN_PORT
 from node.config.siblings import Siblings
-from node.context import InfoSection
 from node.databases import MemberDatabases, stored_count
 from node.engine.memory.alloc import keep_pages
 from node.engine.proxy.pump import ProxyPump
+from node.engine.reports.info_sections import Sources, unix_us
+from node.engine.reports.kept import Part, keep_until_changed, live_fields
 from node.engine.requests.reply import OK, Reply
 from node.engine.requests.session import Session
 from node.engine.sockets.fatal_signals import report_clients_of
@@ -92,6 +94,7 @@ from node.network.listeners import (
 )
 from node.network.member_tls import MemberTls, watch_tls_files
 from node.network.shared_listeners import SHARED
+from node.network.shown_topology import shown_topology
 from node.persistence.file_keys import watch_file_keys
 from node.recorders.audit_log import AuditLog
 from router.commands import router_commands
@@ -146,8 +149,10 @@ above router/. It gets the router's addresses, its host names, whether a local b
 login, the router's own login, `Users.has_password`, and the router's audit log."""
 
 
-# Clients get the role of their port (replica_role.py).
-_REPLICATION_FIELDS: Final = (("role", "master"), ("connected_slaves", 0), ("master_repl_offset", 0))
+def _replication_fields() -> list[tuple[str, object]]:
+    """Clients get the role of their port (replica_role.py)."""
+    keep_until_changed()
+    return [("role", "master"), ("connected_slaves", 0), ("master_repl_offset", 0)]
 
 
 def _sibling_fields(siblings: SiblingLinks, config: Config) -> list[tuple[str, object]]:
@@ -228,11 +233,11 @@ class Router:
         self.audit.watch(self.engine, self._find_user)
         self._certificates = CertificateExpiry(config)
         self.memory = MemoryKeeper(config, self.pump, None)
-        self.info_sections: dict[str, InfoSection] = {
-            "memory": self.memory.info_fields,
-            "server": lambda: (*self._certificates.info_fields(), *crash_fields()),
-            "replication": lambda: _REPLICATION_FIELDS,
-            "cluster": self._info_cluster,
+        self.info_sources: Sources | None = None
+        self.info_sections: dict[str, Part] = {
+            "memory": Part(self.memory.info_fields),
+            "server": Part(self._certificates.info_fields, crash_fields),
+            "replication": Part(_replication_fields),
         }
         self.member_tls = MemberTls(config)
 
@@ -274,6 +279,17 @@ class Router:
         self._redirecting = RedirectingPort(self.pump, self.proxy)
         self._cut_off = CutOff(self.pump, self.ports, self.endpoints, self._redirecting)
         self.proxy.on_client = self._cut_off.on_client
+        self.info_sections["cluster"] = Part(
+            self._shard_fields,
+            self.cluster.gossip_fields,
+            self.settings.info_fields,
+            self._login_fields,
+            self.endpoints.info_fields,
+            self._port_fields,
+            self.proxy.info_fields,
+            self.proxy.states.refusals.info_fields,
+            partial(self._redirected.info_fields, self.pump.sessions.values()),
+        )
 
         # What follows a CONFIG SET.
         for name in ("masteruser", "masterauth"):
@@ -316,8 +332,7 @@ class Router:
             return replace(spec, handler=announce)
         return replace(spec, subcommands=tuple(map(self._with_announcement, spec.subcommands)))
 
-    def clock_us(self) -> int:
-        return time.time_ns() // 1_000
+    clock_us = staticmethod(unix_us)
 
     def stop(self, *, now: bool = False) -> None:
         """Ends `run`, after the clients have got their replies or `now`."""
@@ -341,8 +356,11 @@ class Router:
         ):
             raise ValueError(text)
 
-    def _info_cluster(self) -> list[tuple[str, object]]:
-        topology, config = self.service.topology, self.config
+    # ----------------------------------------------------------------------- the section `cluster` of INFO
+
+    def _shard_fields(self) -> list[tuple[str, object]]:
+        topology = shown_topology(self.service)
+        keep_until_changed(self.config)
         assigned_count = topology.slots_assigned()
         return [
             ("grapevine_kind", "router"),
@@ -350,19 +368,21 @@ class Router:
             ("cluster_slots_assigned", assigned_count),
             ("cluster_slots_unassigned", SLOT_COUNT - assigned_count),
             ("cluster_topology_version", topology.version),
-            ("grapevine_console_port", config.integer("http-port")),
-            *self.cluster.gossip_fields(),
-            *self.settings.info_fields(),
-            *(() if self.users.cluster is None else self.users.cluster.info_fields()),
-            *self.endpoints.info_fields(),
-            *self._sentinel_peers.own_offer.info_fields(),
+            ("grapevine_console_port", self.config.integer("http-port")),
+        ]
+
+    def _login_fields(self) -> list[tuple[str, object]]:
+        return [] if self.users.cluster is None else self.users.cluster.info_fields()
+
+    def _port_fields(self) -> list[tuple[str, object]]:
+        config, siblings = self.config, self._siblings
+        keep_until_changed(config)
+        return [
+            *self._sentinel_peers.info_fields(),
             ("grapevine_proxy_port", config.integer(PROXY_PORT)),
             *self._local_port.info_fields(),
-            *(() if self._siblings is None else _sibling_fields(self._siblings, config)),
-            *config.rendered(_option_fields),
-            *self.proxy.info_fields(),
-            *self.proxy.states.refusals.info_fields(),
-            *self._redirected.info_fields(self.pump.sessions.values()),
+            *(() if siblings is None else live_fields(_sibling_fields, siblings, config)),
+            *_option_fields(config),
         ]
 
     # ---------------------------------------------------------------------------------------- running

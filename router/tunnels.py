@@ -189,7 +189,7 @@ class NodeTunnels:
 
     @property
     def channel_count(self) -> int:
-        return sum(each.tunnel.channel_count for each in self._open)
+        return sum([each.tunnel.channel_count for each in self._open])
 
     async def channel_to(self, node: PrimaryAddress, *, secure: bool) -> ChannelEnd | None:
         """Returns a channel to the node's TLS port (`secure`) or plain port, or None within TUNNEL_S.

@@ -13,6 +13,7 @@ from client.login import log_in_as, present_login
 from client.ports import use_port_share
 from client.tls import present_tls, speak_tls
 from node.engine.memory.checkpoints import set_debug_halts
+from node.engine.reports.kept import verify_kept
 
 pytest_plugins = [
     f"tests.plugins.{name}"
@@ -106,6 +107,12 @@ def _short_collections() -> None:
     """Hides pytest's own millions of objects from the collector, whose pauses would upset timed tests."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _verified_info() -> None:
+    """Each INFO of a node in this process also proves that no kept line is outdated."""
+    verify_kept(True)
 
 
 @pytest.fixture(autouse=True, scope="module")

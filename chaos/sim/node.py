@@ -35,6 +35,7 @@ from node.commands.tags import INVALIDATED
 from node.config.config import Config
 from node.engine.data.digest import digest
 from node.engine.memory.smoothed_clock import SteadyClock
+from node.engine.reports.info_sections import Sources
 from node.engine.requests.reply import CommandError
 from node.engine.requests.session import Session
 from node.engine_factory import assemble_engine
@@ -326,8 +327,9 @@ class Node:
         )
         self.follow.cluster_id = lambda: process.cluster.prefix
 
+        self.info_sources: Sources | None = None
         self.info_sections = {
-            "replication": lambda: report.info_fields(self.replication, process.now_ms()),
+            "replication": lambda: report.info_fields(self.replication, process.now_ms),
             "cluster": lambda: (
                 *self.cluster.info_fields(),
                 *self.follow.info_fields(),

@@ -239,6 +239,9 @@ class Process(Membership):
             self.carry_out()
         return (await outcome).data
 
+    def statistics_owners(self) -> None:
+        """None are named, because a simulated node keeps no lines of INFO."""
+
     def statistics(self) -> Statistics:
         """The statistics, without datagram counts."""
         detector = self.core.detector

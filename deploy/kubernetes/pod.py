@@ -60,6 +60,7 @@ from node.config.config import Config, ConfigError, StartError
 from node.config.config_file import read_password_file
 from node.engine.data.database_layout import NONE
 from node.engine.memory.alloc import keep_pages
+from node.engine.reports.kept import Part
 from node.engine.requests.reply import CommandError
 from node.halting import hold_during_halts
 from node.lifecycle.daemon import log_to_stderr, settled
@@ -271,8 +272,8 @@ def _make_router(options: argparse.Namespace, start_console: StartConsole | None
     for setting in options.set:
         words += ["--set", setting]
     router = make_router(router_parser().parse_args(words), start_console)
-    usual = router.info_sections["server"]
-    router.info_sections["server"] = lambda: (*usual(), ("grapevine_pod", 1))  # so tools name the chart
+    usual = router.info_sections["server"].sources
+    router.info_sections["server"] = Part(*usual, lambda: [("grapevine_pod", 1)])  # so tools name the chart
     return router
 
 

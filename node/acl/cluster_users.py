@@ -45,6 +45,7 @@ from node.engine.memory.checkpoints import when_open
 from node.engine.requests.reply import OK, Reply
 from node.engine.sockets.connections import count_as_local
 from node.network.inquiry import SILENT, KeptConnections, ask_members, is_unchanged
+from node.network.shown_topology import shown_topology
 
 if TYPE_CHECKING:
     from gossip.service import Service
@@ -192,6 +193,7 @@ class ClusterUsers:
 
     def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO."""
+        shown_topology(self._service)
         return [("grapevine_login_problem", self._login_problem())]
 
     def _login_problem(self) -> str:

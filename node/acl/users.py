@@ -39,6 +39,7 @@ from node.config.config import ConfigError
 from node.config.config_file import ConfigFile, UnreadableFile, split_rules
 from node.config.rate_limits import RATE_LIMITS, read_limits, unknown_user_warnings
 from node.config.siblings import Siblings
+from node.engine.reports.kept import keep_until_changed
 from node.engine.requests.acl import User
 from node.engine.requests.metering import reset_counters
 from node.engine.requests.pubsub import BY_WORD
@@ -208,6 +209,7 @@ class Users:
 
     def member_login_problem(self, *, replicates: bool) -> str:
         """Why `member_login` would fail at a member with these users; '' if it would work."""
+        keep_until_changed(self.accounts, self._config)  # INFO shows it
         return self._problem_with_commands(FOR_REPLICATION if replicates else ())
 
     def _problem_with_commands(self, commands: tuple[str, ...]) -> str:

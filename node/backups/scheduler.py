@@ -26,6 +26,7 @@ from node.backups.offsite import Result, job_of, password_of, run_job
 from node.backups.schedule import PREFIX, RETRY_S, expendable_in_store, wanted
 from node.config.backup_parameters import parse_window
 from node.config.config import Config
+from node.engine.reports.kept import keep_until_changed
 from node.network.endpoints import member_address
 
 if TYPE_CHECKING:
@@ -89,7 +90,9 @@ class Scheduler:
     def info_fields(self) -> Iterator[tuple[str, object]]:
         """The INFO fields of the scheduling node. Without a backup, the age counts from the schedule's
         start."""
-        if (watch := self._watch) is not None and self._decides():
+        if (watch := self._watch) is None:
+            keep_until_changed(self)
+        elif self._decides():
             yield "grapevine_backup_last_time", int(watch.newest_s)
             yield (
                 "grapevine_backup_age_seconds",

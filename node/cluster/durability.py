@@ -32,6 +32,7 @@ from gossip.topology import ShardView, Topology
 from node.cluster.in_sync import Copy, InSync, Standing
 from node.cluster.time_limits import absent_copy_ms
 from node.config.config import Config
+from node.engine.reports.kept import checked, keep_until_changed, live
 from node.engine.requests.engine import Engine
 from node.engine.requests.phrases import unconfirmed_read
 from node.replication.manager import ReplicationManager
@@ -169,7 +170,11 @@ class Durability:
 
     def info_fields(self, shard: ShardView) -> list[tuple[str, object]]:
         """Fields for INFO cluster. `shard` is this node's shard, as primary or as replica."""
-        gate = self._engine.gate
+        gate, effects = self._engine.gate, self._engine.effects
+        keep_until_changed(self, self._config, self._refusals)
+        is_closed = checked(getattr, gate, "closed")
+        committed = live(getattr, gate, "copied") if is_closed else live(getattr, effects, "offset")
+
         if self._in_sync is not None:  # a primary knows of its own changes before gossip does
             shard = self._shard
         mode = "fsync" if shard.synced else "quorum" if shard.quorum else "async"
@@ -181,8 +186,8 @@ class Durability:
 
         return [
             ("grapevine_write_durability", mode),
-            ("grapevine_committed_offset", gate.copied if gate.closed else self._engine.effects.offset),
-            ("grapevine_clients_held", gate.waiting_count),
+            ("grapevine_committed_offset", committed),
+            ("grapevine_clients_held", live(getattr, gate, "waiting_count")),
             ("grapevine_writes_refused", refusal.decode()),
         ]
 

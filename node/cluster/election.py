@@ -285,7 +285,7 @@ class ElectionEvent:
     why: str = ""
 
 
-@dataclass(slots=True)
+@dataclass  # without slots, so that INFO can watch it
 class Election:
     """The election state machine of one member, for its own shard.
 

@@ -51,9 +51,9 @@ class ClusterHealth:
         return self._is_recent(self.service.majority_heard_ms())
 
     @property
-    def has_noted_majority(self) -> bool:
-        """Whether the last noted contact already proves `reaches_majority`, which would visit each voter."""
-        return self._is_recent(self.service.core.detector.majority_ms)
+    def noted_majority_ends_ms(self) -> int:
+        """Until then, the last noted contact is recent enough for `reaches_majority`."""
+        return self.service.core.detector.majority_ms + int(MAJORITY_LEASES * self.service.config.lease_ms)
 
     def _is_recent(self, contact_ms: int) -> bool:
         silence_ms = self.service.now_ms() - contact_ms

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from node.engine.reports.kept import keep_until_changed, live
 from node.engine.requests.hot_keys import hot_word
 from node.engine.sockets.pump import boottime_ms
 
@@ -37,32 +38,32 @@ class HotKeys:
     """Computes the hot keys from samples of reads. No I/O."""
 
     def __init__(self) -> None:
-        self._cold_ticks: dict[bytes, int] = {}  # in the order in which the keys became hot
+        self.cold_ticks: dict[bytes, int] = {}  # in the order in which the keys became hot
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._cold_ticks)
+        return iter(self.cold_ticks)
 
     def __len__(self) -> int:
-        return len(self._cold_ticks)
+        return len(self.cold_ticks)
 
     def tick(self, sampled_keys: Iterable[bytes]) -> None:
         """Processes the keys sampled in the last TICK_INTERVAL_MS, at most SAMPLED_KEYS_MAX."""
         counted = Counter(sampled_keys)
 
-        for key in list(self._cold_ticks):
-            ticks = 0 if counted[key] >= COLD else self._cold_ticks[key] + 1
+        for key in list(self.cold_ticks):
+            ticks = 0 if counted[key] >= COLD else self.cold_ticks[key] + 1
             if ticks < COLD_TICKS:
-                self._cold_ticks[key] = ticks
+                self.cold_ticks[key] = ticks
             else:
-                del self._cold_ticks[key]
+                del self.cold_ticks[key]
 
         for key, count in counted.items():
             fits = len(self) < KEYS_MAX and len(key) <= KEY_BYTES_MAX
             if count >= HOT and fits:
-                self._cold_ticks.setdefault(key, 0)
+                self.cold_ticks.setdefault(key, 0)
 
     def forget(self) -> None:
-        self._cold_ticks.clear()
+        self.cold_ticks.clear()
 
 
 class HotKeyNews:
@@ -90,9 +91,10 @@ class HotKeyNews:
 
     def info_fields(self) -> list[tuple[str, object]]:
         """Fields for INFO cluster."""
+        keep_until_changed(self.keys, self.keys.cold_ticks)
         return [
             ("grapevine_hot_keys", len(self.keys)),
-            ("grapevine_hot_key_answers", self._engine.observer.answered),
+            ("grapevine_hot_key_answers", live(getattr, self._engine.observer, "answered")),
         ]
 
     async def run(self) -> None:

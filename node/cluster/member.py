@@ -20,10 +20,12 @@ from gossip.members import MemberStatus
 from gossip.service import Service
 from gossip.topology import Topology
 from node.cluster.health import ClusterHealth
+from node.engine.reports.kept import checked, do_not_keep, keep_before, keep_until_changed
 from node.engine.requests.reply import Reply
 from node.engine.requests.session import Session
 from node.network.background_jobs import BackgroundJobs
 from node.network.endpoints import client_port
+from node.network.shown_topology import shown_topology
 
 
 class TagInvalidator(Protocol):
@@ -90,7 +92,12 @@ class ClusterMember:
 
     def gossip_fields(self) -> list[tuple[str, object]]:
         """Fields for INFO cluster about the cluster bus."""
-        statistics = self.service.statistics()
+        statistics, topology = self.service.statistics(), shown_topology(self.service)
+        if (owners := self.service.statistics_owners()) is None:
+            checked(self.service.statistics)
+        else:
+            keep_until_changed(*owners)
+
         fields: list[tuple[str, object]] = [
             ("grapevine_gossip_sealed", int(statistics.sealed)),
             ("grapevine_gossip_accepts_plain", int(statistics.accepts_plain)),
@@ -104,16 +111,19 @@ class ClusterMember:
             hosts = sorted({host for host, _ in statistics.without_udp})
             fields.append(("grapevine_gossip_no_udp_from", ",".join(hosts)))
 
-        if (topology := self.service.topology) is not self._described:  # these fields walk all members
+        if topology is not self._described:  # these fields walk all members
             self._about_routers = list(self._router_fields())
             self._about_nodes = [*self._voter_fields(), *self._placement_fields()]
             self._described = topology
         fields += self._about_routers
 
         members = self.service.core.detector.members
+        keep_until_changed(members, members.former)
         if members.former.revision or members.all_gone():  # most clusters have lost nobody
+            do_not_keep()
             fields += self._former_fields()
         if self.health.is_removed:
+            do_not_keep()
             fields.append(("grapevine_removed", 1))
 
         # A removal that was killed leaves its members spare, and operators must be able to see that.
@@ -121,12 +131,19 @@ class ClusterMember:
         if wish is not None and wish.spare and wish.asked is None:
             fields.append(("grapevine_leaving", ",".join(wish.spare)))
 
-        reaches_majority = self.health.has_noted_majority or self.health.reaches_majority
-        fields.append(("grapevine_reaches_majority", int(reaches_majority)))
+        fields.append(("grapevine_reaches_majority", self._shown_majority()))
         fields += self._about_nodes
         dropped = [f"{reason}={count}" for reason, count in sorted(statistics.dropped.items())]
         fields.append(("grapevine_gossip_dropped", ",".join(dropped)))
         return fields
+
+    def _shown_majority(self) -> int:
+        """The last noted contact usually proves it, and then no voter is visited."""
+        if self.service.now_ms() <= (ends_ms := self.health.noted_majority_ends_ms):
+            keep_before(ends_ms + 1)
+            return int(not self.topology.replaced)
+        do_not_keep()
+        return int(self.health.reaches_majority)
 
     def _router_fields(self) -> Iterator[tuple[str, object]]:
         # Only here does a node list routers: operators need their addresses, and clients never read this.

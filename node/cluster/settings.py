@@ -36,8 +36,10 @@ from node.cluster.time_limits import CONFIRM_MS, FREEZE_S
 from node.config.cluster_parameters import compared_values, shared_parameter, shared_values
 from node.config.config import SetError
 from node.databases import SETTING, MemberDatabases, layout_of
+from node.engine.reports.kept import keep_until_changed
 from node.kinds.change import KindChange, Step, change_in
 from node.network.inquiry import POLL_S, Answer, KeptConnections, ask_members, is_unchanged
+from node.network.shown_topology import shown_topology
 
 if TYPE_CHECKING:
     from client.login import Login
@@ -203,8 +205,9 @@ class ClusterSettings:
     def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO."""
         decided = self.applied.decided
-        topology = self._service.topology
+        topology = shown_topology(self._service)
         self._numbers.follow(topology)
+        keep_until_changed(self._config, self.applied, self.applied.refused, self._numbers)
         shard_id = topology.members[self._service.id].shard_id
 
         fields = [

@@ -61,6 +61,7 @@ from node.cluster.unused_epoch import UnusedEpoch
 from node.config.config import Config
 from node.config.tls_parameters import asks_members_for_tls
 from node.engine.memory.checkpoints import is_halted, when_open
+from node.engine.reports.kept import checked, keep_before, keep_until_changed
 from node.engine.requests.engine import Engine
 from node.engine.requests.map_refresh import mark_stale, unmark
 from node.engine.requests.pubsub import announce_takeover
@@ -225,10 +226,19 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
     def moving(self) -> Iterator[str]:
         return iter(()) if self.is_replica else self.routes.moving()
 
+    def shown_lease(self) -> bool:
+        """`has_lease`, for the fields that INFO keeps."""
+        keep_until_changed(self.serving)
+        ends_ms = checked(getattr, self.engine, "lease_until_ms")
+        if has_lease := self.has_lease:
+            keep_before(ends_ms)
+        return has_lease
+
     def info_fields(self) -> list[tuple[str, object]]:
         """The section `cluster` of INFO."""
         election = self.election
         shard = election.shard
+        keep_until_changed(self, election)
         fields: list[tuple[str, object]] = [
             ("grapevine_member_id", self.id),
             ("grapevine_shard_id", shard.id),
@@ -237,14 +247,14 @@ class ShardRole(ClusterHealth, MemberRole, ReplicationListener):
         ]
 
         if election.leads:
-            fields.append(("grapevine_has_lease", int(self.has_lease or self.serving.clients_paused)))
+            fields.append(("grapevine_has_lease", int(self.shown_lease() or self.serving.clients_paused)))
         fields += [
             ("grapevine_in_sync", ",".join(shard.in_sync)),
             ("grapevine_promotable", int(election.promotable)),
             ("grapevine_last_choice", int(election.last_choice)),
             ("grapevine_why_not_electable", election.why_not),
             *self.durability.info_fields(shard),
-            ("grapevine_failovers_told", len(election.failover_records)),
+            ("grapevine_failovers_told", checked(len, election.failover_records)),
         ]
         return fields
 

@@ -15,7 +15,7 @@ from node.context import process_of
 from node.engine.data.audit import audit
 from node.engine.data.digest import digest
 from node.engine.memory.checkpoints import is_halted
-from node.engine.requests.info_lines import sections_text
+from node.engine.reports.info_sections import info_handler
 from node.engine.requests.reply import BLOCKED, OK, CommandError, Failure, Reply, SetReply, Status, Verbatim
 from node.engine.requests.steps import Steps
 from node.monitoring.info import choose, render_in_steps
@@ -64,11 +64,11 @@ _DEBUG_HELP: Final = (
 )
 
 
-def info(session: Session, args: list[bytes]) -> Reply:
-    choice = choose(args[1:])
-    if choice.is_quick and choice.sections:  # clients ask on each new connection, and steps cost much
-        return Verbatim(b"txt", info_for(session, sections_text(process_of(session), choice.sections)))
+def _long_info(session: Session, args: list[bytes]) -> Reply:
     return report(session, _info_steps(session, args))
+
+
+info: Final = info_handler(choose, _long_info, info_for)
 
 
 def _info_steps(session: Session, args: list[bytes]) -> Steps[Reply]:

@@ -715,7 +715,7 @@ class Config:
 
     def _store(self, values: Mapping[str, Value]) -> None:
         self._values.update(values)
-        self._rendered.clear()
+        self._rendered = {}  # an assignment, which INFO notices too (node/engine/reports/kept.pyx)
 
     def _take_back(self, before: Mapping[str, Value], acted: Sequence[tuple[str, Apply]]) -> None:
         """Restores the old values, and passes them to the callbacks that already got the new ones.

@@ -46,7 +46,7 @@ def write_ended_settings(directory: Path, ended: EndedSettings) -> None:
         (directory / ENDED_FILE).unlink(missing_ok=True)  # no file says the same
 
 
-@lru_cache(maxsize=1)  # each INFO of a drop-in asks, and pathlib is slow
+@lru_cache(maxsize=1)  # pathlib is slow
 def _places(own: str | Path) -> tuple[Path, str, str]:
     path = Path(own)
     return path.parent, path.name, str(path.parent / LAUNCHER_LOCK)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.snapshot import SnapshotBusy
+from node.engine.reports.kept import do_not_keep, keep_until_changed
 from node.engine.requests.call import SessionKind
 from node.engine.requests.phrases import Cause
 from node.engine.requests.reply import CommandError
@@ -47,7 +48,10 @@ class Feeds:
 
     @property
     def connected_count(self) -> int:
-        return sum(feed.connected for feed in self._feeds.values()) if self._feeds else 0
+        keep_until_changed(self, self._feeds)  # INFO shows it
+        if self._feeds:
+            do_not_keep()
+        return sum(feed.connected for feed in self._feeds.values())
 
     def begin(self, session: Session, name: bytes, position: Position, *, compress: bool) -> None:
         """Makes this connection a feed, in place of an earlier one of that name.

@@ -10,12 +10,14 @@ from typing import TYPE_CHECKING
 
 from client.follow_status import FollowStatus
 from gossip.follow_setting import FollowSetting
+from node.engine.reports.info_sections import needs_redis_7
+from node.engine.reports.kept import checked, do_not_keep, keep_until_changed
 from node.engine.requests.phrases import ErrorCause
-from node.engine.scripts.functions import library_codes
 from node.follow.feeds import Feeds
 from node.follow.positions import LastCheckpoint
 from node.follow.shard_follower import ShardFollower
 from node.follow.slot_set import ALL_SLOTS, SlotSet, from_ranges, from_words
+from node.network.shown_topology import shown_topology
 from node.write_refusals import Reason, WriteRefusals
 
 if TYPE_CHECKING:
@@ -154,7 +156,13 @@ class FollowManager:
 
     def info_fields(self) -> list[tuple[str, object]]:
         """For the section `cluster` of INFO. Followers read it (source_map.py)."""
-        setting, follower, engine = self.role.service.topology.follow, self._follower, self.role.engine
+        setting, follower, engine = shown_topology(self.role.service).follow, self._follower, self.role.engine
+        keep_until_changed(self, self.role, self.role.election)
+        self.role.shown_lease()  # `serving` follows from this, and from `loading`
+        checked(getattr, engine, "loading")
+        if setting.mode == "following" or follower is not None:
+            do_not_keep()
+
         sources = (setting.source_id,) if follower is None else follower.lineage
         fields: list[tuple[str, object]] = [("grapevine_follow_mode", setting.mode)]
         if setting.mode != "none":
@@ -164,10 +172,10 @@ class FollowManager:
         fields += [
             ("grapevine_follow_lineage", " ".join((self.cluster_id(), *sources)).strip()),
             ("grapevine_follow_serving", self.serving),
-            ("grapevine_follow_databases", engine.keyspace.shown_count),
+            ("grapevine_follow_databases", checked(getattr, engine.keyspace, "shown_count")),
             ("grapevine_follow_translates", True),
             ("grapevine_follow_tickets", len(setting.tickets)),
-            ("grapevine_follow_needs_redis_7", bool(engine.keyspace.had_streams or library_codes(engine))),
+            ("grapevine_follow_needs_redis_7", checked(needs_redis_7, engine)),
             ("grapevine_follow_feeds", self.feeds.connected_count),
         ]
         if setting.mode == "following" and self.role.election.leads:

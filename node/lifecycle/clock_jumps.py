@@ -23,6 +23,8 @@ from client.login import Login, acting_as
 from client.tls import using_tls
 from client.topology import Address, BadView, parse_info
 from node.engine.data.survey import expiring_hashes
+from node.engine.reports.info_sections import clock_offset_ms, ms_since
+from node.engine.reports.kept import checked, keep_until_changed, live
 from node.engine.sockets.pump import Pump, boottime_ms
 
 JUMP_MS: Final = 1_000  # the expiry clock follows smaller steps by itself
@@ -92,8 +94,9 @@ class ClockJumps:
 
     def info_fields(self) -> list[tuple[str, object]]:
         """For the server section of INFO."""
-        offset_ms = self._offset_ms()
-        steady_ms = 0 if offset_ms else max(0, boottime_ms() - self._steady_from_ms)
+        keep_until_changed(self)
+        offset_ms = checked(clock_offset_ms, self._pump.engine, JUMP_MS)
+        steady_ms = 0 if offset_ms else live(ms_since, self._steady_from_ms)
         return [("grapevine_clock_offset_ms", offset_ms), ("grapevine_clock_steady_ms", steady_ms)]
 
     async def run(self) -> None:
@@ -125,10 +128,7 @@ class ClockJumps:
 
     def _offset_ms(self) -> int:
         """How far the expiry clock is ahead of the machine's; 0 if it follows that."""
-        engine = self._pump.engine
-        now_ms = engine.now_ms + boottime_ms() - engine.monotonic_now_ms
-        offset_ms = now_ms - time.time_ns() // 1_000_000
-        return offset_ms if abs(offset_ms) > JUMP_MS else 0
+        return clock_offset_ms(self._pump.engine, JUMP_MS)
 
     def _has_ttls(self) -> bool:
         keyspace = self._pump.engine.keyspace

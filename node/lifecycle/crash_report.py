@@ -18,6 +18,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from node.engine.reports.info_sections import file_identity
+from node.engine.reports.kept import checked, do_not_keep, keep_until_changed
 from node.engine.sockets.fatal_signals import FATAL_SIGNALS, catch_fatal_signals, set_crash_log
 from node.lifecycle.system_calls import memfd_create
 from node.version import GRAPEVINE_VERSION
@@ -90,8 +92,11 @@ def report_exception(error: BaseException) -> None:
 
 def crash_fields() -> Iterator[tuple[str, str | int]]:
     """The fields of INFO about the latest report in this process's directory; none without one."""
-    if _path is None or not os.access(_path, os.F_OK):  # usually there is none
+    keep_until_changed(globals())
+    if _path is None or checked(file_identity, os.fsencode(_path)) is None:  # usually there is none
         return
+
+    do_not_keep()
     try:
         with _path.open("rb") as file:
             head = file.read(_HEAD_BYTES).decode("ascii", "replace")

@@ -15,6 +15,7 @@ from node.config.tiering_parameters import check_tiering
 from node.engine.compression.compressor import set_compression
 from node.engine.compression.trial import Trial
 from node.engine.compression.zstd import load_zstd
+from node.engine.reports.kept import keep_while_none
 from node.engine.requests.info_lines import human
 from node.engine.requests.reply import CommandError, Reply
 
@@ -100,7 +101,9 @@ def loaded_bytes(keyspace: Keyspace) -> int:
 def info_fields(engine: Engine) -> Iterator[tuple[str, object]]:
     """INFO compression. It is empty while compression is off and no compressed value is left."""
     if (compressor := engine.keyspace.compressor) is None:
+        keep_while_none(engine.keyspace, "compressor")
         return
+
     figures, maxmemory_bytes = compressor.statistics(), engine.evictor.maxmemory_bytes
     plain_bytes, saved_bytes = compressor.plain_bytes, figures["saved_bytes"]
     expected_bytes = int(maxmemory_bytes * compressor.factor) if compressor.is_on else 0

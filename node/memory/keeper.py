@@ -19,6 +19,7 @@ from foundation.alarm import Alarm
 from foundation.timer_alignment import IDLE_BEAT_MS, next_beat_ms
 from node.config.config import Config, StartError
 from node.engine.memory.resident import limit_resident, review_with
+from node.engine.reports.kept import keep_until_changed, live
 from node.engine.requests.queries import QUERIES
 from node.engine.scripts.scripts import scripts_in
 from node.engine.sockets.pump import Pump, boottime_ms
@@ -281,12 +282,13 @@ class MemoryKeeper:
     def info_fields(self) -> list[tuple[str, object]]:
         """For the memory section of INFO."""
         budget, counts = self.budget, self._engine.event_counts
+        keep_until_changed(self._gauge, counts)
         return [
             ("mem_account_outside", self._gauge.last_usage.outside if budget else 0),
             ("memory_limit", budget.limit_bytes if budget else 0),
             ("memory_limit_source", self._gauge.source),
             ("memory_limit_scope", "shared" if self._gauge.cgroup_limit and self._gauge.siblings else "own"),
-            ("memory_limit_for_data", self._engine.evictor.ceiling_bytes),
+            ("memory_limit_for_data", live(getattr, self._engine.evictor, "ceiling_bytes")),
             *[(event, counts.get(event, 0)) for event in _EVENTS],
         ]
 

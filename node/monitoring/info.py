@@ -9,11 +9,11 @@ Reads /proc and resource usage, so it is a shell: nothing in the cores depends o
 
 from __future__ import annotations
 
+import os
 import platform
 import sys
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from functools import lru_cache
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from client.resp import as_bytes
@@ -21,10 +21,13 @@ from client.user_figures import user_fields
 from node.databases import database_fields
 from node.engine.memory.checkpoints import with_checkpoints
 from node.engine.reports import info_sections as compiled
+from node.engine.reports.info_sections import Sources, sources_of
+from node.engine.reports.kept import checked, do_not_keep, keep_until_changed
 from node.engine.requests.info_lines import (
     Lines,
     Section,
     finished,
+    lines_at_once,
     lines_by_section,
     sections_text,
     split_lines,
@@ -40,13 +43,15 @@ from node.monitoring.hit_ratio import node_fields
 from node.monitoring.user_figures import figures_by_user
 from node.namespaces.statistics import namespace_fields
 from node.search_hooks import search_info
+from node.snapshots.paced_snapshot import OPEN
 from node.version import GRAPEVINE_VERSION, REDIS_VERSION, VALKEY_VERSION
 
 if TYPE_CHECKING:
     from node.config.config import Config
     from node.context import ProcessContext
+    from node.engine.requests.engine import Engine
 
-type _Sections = tuple[Section[ProcessContext], ...]
+type _Sections = tuple[Section[Sources], ...]
 
 LOCAL: Final = "local"  # as an argument of INFO: a proxy leaves out the primaries' figures
 _ACCOUNT_FIELDS: Final = tuple(f"mem_account_{name}" for name in Usage._fields)
@@ -62,7 +67,7 @@ _PLATFORM: Final = (
     ("multiplexing_api", "epoll"),
     ("python_version", platform.python_version()),
 )
-_REMEMBERED_BYTES_MAX: Final = 256  # of a request whose Choice is kept
+_WORD_BYTES_MAX: Final = 32  # more than the name of any section
 
 
 class Choice(NamedTuple):
@@ -88,21 +93,15 @@ def render(node: ProcessContext, wanted: Sequence[str] = ()) -> str:
 def render_in_steps(node: ProcessContext, choice: Choice) -> Steps[bytes]:
     """The same for a Choice."""
     if choice.is_quick:
-        return sections_text(node, choice.sections)
-    return format_sections((yield from lines_by_section(node, choice.sections)))
+        return sections_text(sources_of(node), choice.sections)
+    return format_sections((yield from lines_by_section(sources_of(node), choice.sections)))
 
 
-def choose(words: Sequence[bytes]) -> Choice:
+def _choice(words: Sequence[bytes]) -> Choice:
     """Reads the arguments of INFO."""
-    if len(words) < len(_SECTIONS) and sum(map(len, words)) <= _REMEMBERED_BYTES_MAX:
-        return _remembered_choice(*words)
-
     # A long word names no section. It is cut and not left out, because no words at all mean the default.
-    return _choice(*{word[:_REMEMBERED_BYTES_MAX].lower() for word in with_checkpoints(words)})
-
-
-def _choice(*words: bytes) -> Choice:
-    names = frozenset(section_names([word.decode("latin-1") for word in words]) & {*_SECTIONS, LOCAL})
+    wanted = {word[:_WORD_BYTES_MAX].lower().decode("latin-1") for word in with_checkpoints(words)}
+    names = frozenset(section_names(wanted) & {*_SECTIONS, LOCAL})
     return Choice(names, _sections_named(names), names <= _QUICK)
 
 
@@ -111,10 +110,10 @@ def _sections_named(names: frozenset[str]) -> _Sections:
     return tuple(section for name, section in _SECTIONS.items() if name in names)
 
 
-_remembered_choice: Final = lru_cache(maxsize=64)(_choice)
+choose: Final = compiled.Chooser(_choice)
 
 
-def section_names(wanted: Sequence[str]) -> set[str]:
+def section_names(wanted: Iterable[str]) -> set[str]:
     """The sections that the arguments of INFO select.
 
     Args:
@@ -131,7 +130,12 @@ def section_names(wanted: Sequence[str]) -> set[str]:
 
 def collect_lines(node: ProcessContext, names: Set[str]) -> Steps[dict[str, bytes]]:
     """The lines of these sections, in the order of INFO."""
-    return lines_by_section(node, _sections_named(frozenset(names)))
+    return lines_by_section(sources_of(node), _sections_named(frozenset(names)))
+
+
+def collect_at_once(node: ProcessContext, choice: Choice) -> dict[str, bytes]:
+    """The same in one step."""
+    return lines_at_once(sources_of(node), choice.sections)
 
 
 def collect(node: ProcessContext, names: Set[str]) -> Steps[dict[str, list[tuple[str, object]]]]:
@@ -148,38 +152,38 @@ def format_sections(sections: dict[str, bytes]) -> bytes:
     return text_of(sections, _SECTIONS)
 
 
-def _server(node: ProcessContext, lines: Lines) -> None:
+def _settled_lines(node: ProcessContext) -> tuple[bytes, bytes, bytes]:
+    """The runs of the section `server` that depend only on parameters."""
     config = node.config
-    config_file = "" if config.file is None else str(_real_path(config.file))
-    compiled.write_server(node, lines, config.rendered(_settled_lines), config_file)
+    keep_until_changed(config)
+    mode = ("redis_mode", "cluster" if node.engine.cluster else "standalone")
+    run = [
+        ("process_supervised", config.text("supervised")),
+        ("run_id", node.run_id),
+        ("tcp_port", config.integer("port")),
+    ]
+    hz = [("hz", config.integer("hz")), ("configured_hz", config.integer("hz"))]
+    return finished([*_VERSIONS, mode, *_PLATFORM]), finished(run), finished(hz)
 
 
-def _real_path(file: Path) -> Path:
-    """The path without symbolic links, cached because resolving takes a system call for each part."""
-    try:
-        found = file.stat()
-    except OSError:
-        return file.resolve()
-    return _resolved(file, found.st_ino, found.st_ctime_ns)
+def _closing_fields(node: ProcessContext) -> Iterator[tuple[str, object]]:
+    """The rest of the section `server`."""
+    config = node.config
+    keep_until_changed(node, config)
+    yield "executable", sys.executable
+    yield "io_threads_active", 0
+    if (stops_in_ms := node.stops_in_ms) is not None:
+        do_not_keep()
+        yield "shutdown_in_milliseconds", stops_in_ms
 
+    if config.file is not None:  # a symbolic link may lead to another file by now
+        checked(compiled.file_identity, os.fsencode(config.file))
+    yield "config_file", "" if config.file is None else config.file.resolve()
 
-@lru_cache(maxsize=1)
-def _resolved(file: Path, *_identity: int) -> Path:
-    return file.resolve()
-
-
-def _settled_lines(config: Config) -> tuple[bytes, ...]:
-    """The parts of the section `server` that depend only on parameters."""
-    zone, hz = config.text("zone"), config.integer("hz")
-    place = [("zone", zone), ("availability_zone", zone), ("machine", config.text("machine"))]
-    return (
-        finished(_VERSIONS),
-        finished(_PLATFORM),
-        finished([("process_supervised", config.text("supervised"))]),
-        finished([("tcp_port", config.integer("port"))]),
-        finished([("hz", hz), ("configured_hz", hz)]),
-        finished([*_listeners(config), *place]),
-    )
+    yield from _listeners(config)
+    yield "zone", config.text("zone")
+    yield "availability_zone", config.text("zone")
+    yield "machine", config.text("machine")
 
 
 def _listeners(config: Config) -> Iterator[tuple[str, object]]:
@@ -189,17 +193,14 @@ def _listeners(config: Config) -> Iterator[tuple[str, object]]:
             yield f"listener{number}", f"name={kind}{binds},port={port}"
 
 
-def _memory(node: ProcessContext, lines: Lines) -> None:
-    compiled.write_memory(node, lines, set_aside_bytes(node.engine), _ACCOUNT_FIELDS)
-
-
 _MODULES: Final = finished(
     ("module", f"name={module.name},ver={module.version},api=1,filters=0,usedby=[],using=[],options=[]")
     for module in MODULES
 )
 
 
-def _latencystats(node: ProcessContext, lines: Lines) -> Steps[None]:
+def _latencystats(sources: Sources, lines: Lines) -> Steps[None]:
+    node: ProcessContext = sources.node
     if not node.config.flag("latency-tracking"):
         return
     percents = node.config.text("latency-tracking-info-percentiles").split()
@@ -209,30 +210,30 @@ def _latencystats(node: ProcessContext, lines: Lines) -> Steps[None]:
         yield
 
 
-def _users(node: ProcessContext, lines: Lines) -> Steps[None]:
-    for name, figures in sorted((yield from figures_by_user(node)).items()):
+def _users(sources: Sources, lines: Lines) -> Steps[None]:
+    for name, figures in sorted((yield from figures_by_user(sources.node)).items()):
         lines.add(user_fields({name: figures}))
         yield
 
 
-def _hitratio(node: ProcessContext, lines: Lines) -> None:
-    forecast = node.engine.keyspace.forecast
-    lines.add(node_fields(None if forecast is None else forecast.report()).items())
+def _hitratio_fields(engine: Engine) -> Iterable[tuple[str, object]]:
+    forecast = engine.keyspace.forecast
+    return node_fields(None if forecast is None else forecast.report()).items()
 
 
 # Monitors and tools compare the counters of the sections `at_the_request` with each other. Redis lacks the
 # optional ones. Those `in_steps` grow with the commands or the users.
 _IN_ORDER: Final[_Sections] = (
-    Section("Server", _server),
+    Section("Server", compiled.server_writer(_settled_lines, _closing_fields)),
     Section("Clients", compiled.write_clients, at_the_request=True),
-    Section("Memory", _memory, at_the_request=True),
+    Section("Memory", compiled.memory_writer(_ACCOUNT_FIELDS, OPEN, set_aside_bytes), at_the_request=True),
     Section("Tiering", compiled.of_part("tiering")),
     Section("Compression", compiled.of_engine(compression.info_fields), is_optional=True),
     Section("Persistence", compiled.write_persistence),
     Section("Stats", compiled.write_stats, at_the_request=True),
     Section("Replication", compiled.write_replication, at_the_request=True),
     Section("CPU", compiled.write_cpu),
-    Section("Modules", lambda _, lines: lines.add(_MODULES)),
+    Section("Modules", compiled.of_text(_MODULES)),
     Section("Commandstats", compiled.write_commandstats, at_the_request=True),
     Section("Errorstats", compiled.write_errorstats, at_the_request=True),
     Section("Latencystats", _latencystats, in_steps=True),
@@ -240,7 +241,7 @@ _IN_ORDER: Final[_Sections] = (
     Section("Search", compiled.of_engine(search_info), is_optional=True),
     Section("Namespaces", compiled.of_engine(namespace_fields), is_optional=True),
     Section("Users", _users, is_optional=True, in_steps=True),
-    Section("Hitratio", _hitratio),
+    Section("Hitratio", compiled.of_engine(_hitratio_fields)),
     Section("Prefixes", compiled.write_prefixes, is_optional=True),
     Section("Databases", compiled.of_engine(database_fields), is_optional=True),
     Section("Replicacalls", compiled.of_part("replicacalls"), is_optional=True),

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from node.config.namespace_definitions import DEFAULT
+from node.engine.reports.kept import keep_while_none
 
 if TYPE_CHECKING:
     from node.engine.requests.engine import Engine
@@ -91,7 +92,9 @@ def info_value(figures: Mapping[str, int], *, evicts: bool) -> str:
 
 def namespace_fields(engine: Engine) -> Iterator[tuple[str, object]]:
     """The section `namespaces` of INFO."""
-    if (namespaces := engine.keyspace.namespaces) is not None:
+    if (namespaces := engine.keyspace.namespaces) is None:
+        keep_while_none(engine.keyspace, "namespaces")
+    else:
         protected = {each.name for each in namespaces.limits if not each.evicts}
         for name, figures in statistics(engine).items():
             yield INFO_PREFIX + name, info_value(figures, evicts=name not in protected)

@@ -17,6 +17,7 @@ lazy from cryptography import x509  # several MB that a node without TLS does no
 
 from client.inspection.member_health import CERTIFICATE_FIELDS, DAY_S, WARN_AHEAD_S
 from node.config.tls_parameters import TLS_PARAMETERS, asks_members_for_tls, member_file_of
+from node.engine.reports.kept import keep_until_changed, live
 
 if TYPE_CHECKING:
     from node.config.config import Config
@@ -60,8 +61,9 @@ class CertificateExpiry:
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
         """For the section `server` of INFO. The seconds are negative after the expiry."""
+        keep_until_changed(self)
         for each in self._in_use:
-            yield CERTIFICATE_FIELDS[each.parameter], each.left_s
+            yield CERTIFICATE_FIELDS[each.parameter], live(getattr, each, "left_s")
 
     async def run(self) -> None:
         """Repeats the warnings once a day, until cancelled."""

@@ -35,6 +35,7 @@ from client.resp import encode_command
 from node.config.config import Config
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.rdb_values import SnapshotOverrun
+from node.engine.reports.kept import do_not_keep, keep_until_changed, live_fields
 from node.engine.requests.engine import Engine
 from node.engine.requests.phrases import ErrorCause
 from node.persistence.manifest import BadLogManifest, LogFile, LogManifest
@@ -284,6 +285,10 @@ class AppendLog:
     def info_fields(self) -> list[tuple[str, object]]:
         """Fields for INFO persistence."""
         writer, rewrite = self._writer, self._rewrite
+        keep_until_changed(self)
+        if rewrite is not None:
+            do_not_keep()
+
         running_s = -1 if rewrite is None else (self._clock_ms() - rewrite.began_ms) // 1000
         fields: list[tuple[str, object]] = [
             ("aof_enabled", writer is not None),
@@ -298,16 +303,21 @@ class AppendLog:
             ("aof_last_cow_size", 0),
         ]
         if writer is not None:
-            fields += [
-                ("aof_current_size", self._size_bytes(writer)),
-                ("aof_base_size", self._rewritten_bytes),
-                ("aof_pending_rewrite", 0),
-                ("aof_buffer_length", writer.queued_bytes),
-                ("aof_pending_bio_fsync", int(writer.synced < writer.written)),
-                ("aof_delayed_fsync", writer.delayed - self._delayed_at_reset),
-                ("grapevine_aof_complete", self.has_all),
-            ]
+            fields += live_fields(self._writer_fields)
         return fields
+
+    def _writer_fields(self) -> list[tuple[str, object]]:
+        writer = self._writer
+        assert writer is not None
+        return [
+            ("aof_current_size", self._size_bytes(writer)),
+            ("aof_base_size", self._rewritten_bytes),
+            ("aof_pending_rewrite", 0),
+            ("aof_buffer_length", writer.queued_bytes),
+            ("aof_pending_bio_fsync", int(writer.synced < writer.written)),
+            ("aof_delayed_fsync", writer.delayed - self._delayed_at_reset),
+            ("grapevine_aof_complete", self.has_all),
+        ]
 
     # --- starting, rewriting and stopping -----------------------------------------------------------------
     def loaded(self, manifest: LogManifest, total_bytes: int) -> None:

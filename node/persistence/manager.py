@@ -26,6 +26,8 @@ from node.config.siblings import Siblings
 from node.engine.data.rdb import SnapshotError
 from node.engine.data.rdb_values import SnapshotOverrun
 from node.engine.data.snapshot import SnapshotBusy
+from node.engine.reports.info_sections import changes_since
+from node.engine.reports.kept import do_not_keep, keep_until_changed, live
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import OK, CommandError, Failure, Reply, Status
 from node.engine.requests.session import Session
@@ -97,7 +99,7 @@ class _Save:
     later: _Moment | None = None  # the save begins again with this one
 
 
-@dataclass(slots=True)
+@dataclass  # without slots, so that INFO can watch it
 class _SaveStatus:
     """Past results, for INFO."""
 
@@ -342,10 +344,14 @@ class Persistence(DataFiles):
     def info_fields(self) -> list[tuple[str, object]]:
         """The section `persistence` of INFO."""
         save, stored, status = self._save, self.stored, self._status
+        keep_until_changed(self, stored, status, self._config, self._files.keys)
+        if save is not None:
+            do_not_keep()
+
         snapshot = None if save is None else save.snapshot
         running_s = -1 if save is None else (self._clock_ms() - save.began_ms) // 1000
         return [
-            ("loading", self._engine.loading),
+            ("loading", live(getattr, self._engine, "loading")),
             ("async_loading", 0),
             ("current_cow_peak", 0),
             ("current_cow_size", 0),
@@ -353,7 +359,7 @@ class Persistence(DataFiles):
             ("current_fork_perc", "0.00" if snapshot is None else f"{100 * snapshot.progress:.2f}"),
             ("current_save_keys_processed", 0 if snapshot is None else snapshot.entry_count),
             ("current_save_keys_total", 0 if snapshot is None else snapshot.entries),
-            ("rdb_changes_since_last_save", self._changes),
+            ("rdb_changes_since_last_save", live(changes_since, self._engine.keyspace, self._saved_changes)),
             ("rdb_bgsave_in_progress", save is not None),
             ("rdb_last_save_time", status.saved_s),
             ("rdb_last_bgsave_status", "ok" if status.good else "err"),
@@ -692,7 +698,7 @@ class Persistence(DataFiles):
     # --- inside: writing ----------------------------------------------------------------------------------
     @property
     def _changes(self) -> int:
-        return max(0, self._engine.keyspace.changes - self._saved_changes)
+        return changes_since(self._engine.keyspace, self._saved_changes)
 
     @property
     def _rules_text(self) -> str:

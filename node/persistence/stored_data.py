@@ -19,6 +19,7 @@ from typing import Final
 from node import shard_state
 from node.config.config import Config
 from node.engine.data.rdb import Decoder
+from node.engine.reports.kept import do_not_keep
 from node.engine.requests.engine import Engine
 from node.engine.structures.whole_databases import database_of
 from node.persistence.append_log import AppendLog
@@ -123,6 +124,7 @@ class StoredData:
         if loading is None:
             return []
 
+        do_not_keep()
         part = loading.loaded_bytes / max(1, loading.total_bytes)
         spent_s = self._now_s() - loading.began_s
         return [

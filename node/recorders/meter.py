@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.engine.data.survey import count_keys
 from node.engine.memory.resident import resident_bytes
-from node.engine.requests.info_lines import total_ticks
 from node.engine.scripts.scripts import scripts_in
 from node.recorders.closed_clients import ClosedClients
 
@@ -148,13 +147,9 @@ class Meter:
         for reset in self.on_reset:
             reset()
 
-    def commands_us(self) -> int:
-        """Time in commands. EXEC and scripts are left out: the commands that they run count themselves."""
-        ticks = total_ticks(self._timed_commands)
-        return int(ticks / self._engine.ticks_per_us) if ticks else 0
-
     @cached_property
-    def _timed_commands(self) -> tuple[Command, ...]:
+    def timed_commands(self) -> tuple[Command, ...]:
+        """All but EXEC and scripts: the commands that those run count their own time."""
         parents = [row for row in self._engine.registry.commands() if not row.name.startswith(_RUN_OTHERS)]
         return (*parents, *(child for row in parents for child in (row.children or {}).values()))
 

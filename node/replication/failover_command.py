@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from node.engine.reports.kept import keep_until_changed
 from node.engine.requests.engine import Engine
 from node.replication.feeder import Feeder
 from node.replication.sessions import Sessions
@@ -38,6 +39,7 @@ class FailoverCommand:
 
     @property
     def phase(self) -> Phase:
+        keep_until_changed(self, self._core)  # INFO shows it
         return self._core.phase
 
     def start(self, successor: tuple[str, int] | None, *, timeout_ms: int, force: bool) -> bool:

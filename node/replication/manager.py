@@ -107,7 +107,7 @@ class ReplicationManager:
         self.ending = self._frozen = False
         self._listener = ReplicationListener()
         self.pump = pump
-        self._engine = engine
+        self.engine = engine
         self._config = config
         self.target: Target | None = None
         self.replica_calls = ReplicaCalls(engine)
@@ -144,7 +144,7 @@ class ReplicationManager:
     @property
     def offset(self) -> int:
         """The offset of our data in `history`. On a replica, the offset that has been applied."""
-        return self._engine.effects.offset
+        return self.engine.effects.offset
 
     @property
     def history(self) -> History:
@@ -153,7 +153,7 @@ class ReplicationManager:
     @property
     def stream_position(self) -> StreamPosition | None:
         """The position of our data; None if no replication stream is kept."""
-        effects = self._engine.effects
+        effects = self.engine.effects
         if not effects.active:
             return None
         database = max(0, effects.database) if self.copy.is_leading else self.replicator.stream_database
@@ -174,7 +174,7 @@ class ReplicationManager:
         """Our identity for the handshake, with the port that a replica of this node would use."""
         tls_port = self._config.integer("tls-port")
         secure = tls_port > 0 and asks_members_for_tls(self._config, "tls-replication")
-        databases = self._engine.keyspace.shown_count if self._engine.cluster else 1
+        databases = self.engine.keyspace.shown_count if self.engine.cluster else 1
         port = self._config.integer("replica-announce-port") or (tls_port if secure else self.port)
         host = self._config.text("replica-announce-ip") or self._announced_host
         return Myself(port, self.member_id, host, databases)
@@ -185,9 +185,9 @@ class ReplicationManager:
         Raises:
             SnapshotBusy: no snapshot can start now.
         """
-        keyspace, settings = self._engine.keyspace, self.settings
+        keyspace, settings = self.engine.keyspace, self.settings
         return Paced(
-            self._engine,
+            self.engine,
             SlotWriter(keyspace, slots, limit_bytes=settings.window_bytes),
             entries=sum(
                 keyspace.slot_size(each, slot) for each in used_databases(keyspace) for slot in slots
@@ -223,7 +223,7 @@ class ReplicationManager:
 
     def cut_backlog(self, kept_bytes: int) -> None:
         """Frees the backlog beyond its newest bytes. Readers that needed more must start again."""
-        effects = self._engine.effects
+        effects = self.engine.effects
         effects.resize(max(min(kept_bytes, effects.capacity_bytes), self.settings.backlog_bytes))
         self.feeder.check_ring()
         self.pump.interrupt()
@@ -257,11 +257,11 @@ class ReplicationManager:
         self._end_transfers()
         hidden = self._would_mislead(shard_id)
         if self.target is None:  # we were a primary, which has a position only if it kept a stream
-            self._offer_position(known=self._engine.effects.active)
+            self._offer_position(known=self.engine.effects.active)
             self.feeder.end_waits()
         changed, self.target = target != self.target, target
         self.replica_calls.follow()
-        self._engine.read_only = not self._engine.cluster
+        self.engine.read_only = not self.engine.cluster
         self.data.follow(hidden=hidden)
         log.info("following %s%s", target.address, f" at epoch {epoch}" if epoch >= 0 else "")
         self._connect()
@@ -274,7 +274,7 @@ class ReplicationManager:
         """Whether reads would wrongly find none of that shard's keys, or are refused already."""
         if self.target is not None and self.copy.state not in WITHOUT_PRIMARY:
             return self.target.shard_id != shard_id
-        return self.copy.shard_id != shard_id or not self.copy.has_keys() or self._engine.stale
+        return self.copy.shard_id != shard_id or not self.copy.has_keys() or self.engine.stale
 
     def _end_transfers(self) -> None:
         """Ends the stream, a full sync and a restore. Each belongs to the role that we give up."""
@@ -331,7 +331,7 @@ class ReplicationManager:
         self.replicator.stop()
         self.target = None
         self.replica_calls.lead()
-        self._engine.read_only = False
+        self.engine.read_only = False
         self.data.lead()
         if self._frozen:  # elected while the last snapshot is being written
             self._pause_writes()
@@ -413,12 +413,12 @@ class ReplicationManager:
             self._pause_writes()
 
     def _pause_writes(self) -> None:
-        self._engine.pause(FOREVER_MS, False, "last save")
+        self.engine.pause(FOREVER_MS, False, "last save")
 
     def stay(self) -> None:
         """Resumes replication and writes after an aborted shutdown."""
         self.ending = self._frozen = False
-        self._engine.unpause("last save")
+        self.engine.unpause("last save")
         self.pump.resume_stalled()
         self._connect()
 
@@ -478,6 +478,6 @@ class ReplicationManager:
     def _settings_changed(self, _value: object) -> None:
         self.settings = settings_of(self._config, self.window_bytes_max)
         self.link.settings = self.settings
-        self._engine.effects.limit_growth(self.settings.window_bytes)
+        self.engine.effects.limit_growth(self.settings.window_bytes)
         self.feeder.check_ring()
         self.pump.stream_check_offset = 1  # the next turn decides by the new limit

@@ -2,49 +2,47 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from typing import Final
 
 from client.resp import as_bytes
+from node.engine.reports.info_sections import backlog_fields, replica_fields
+from node.engine.reports.kept import do_not_keep, keep_until_changed, live, live_fields
 from node.engine.requests.reply import Reply
 from node.replication.history import NO_ID
 from node.replication.link import LinkState
 from node.replication.manager import ReplicationManager
 from node.replication.source import SyncStage
 
+_STAGE_WORDS: Final = {each.name: each.label for each in SyncStage if each is not SyncStage.GREETING}
 
-def info_fields(manager: ReplicationManager, now_ms: int) -> list[tuple[str, object]]:
+
+def info_fields(manager: ReplicationManager, clock_ms: Callable[[], int]) -> list[tuple[str, object]]:
     """The section `replication` of INFO."""
+    engine, source, throttle = manager.engine, manager.feeder.source, manager.throttling.throttle
+    keep_until_changed(manager, manager.data, manager.feeder, source, manager.throttling, throttle)
     fields: list[tuple[str, object]] = [("role", "slave" if manager.is_replica else "master")]
     if manager.target is not None:
-        fields += _replica_fields(manager, now_ms)
-    replicas = list(manager.feeder.source.attached())
-    fields.append(("connected_slaves", len(replicas)))
-    for number, replica in enumerate(replicas):
-        description = (
-            f"ip={replica.address},port={replica.port},state={replica.stage.label},"
-            f"offset={replica.ack_offset},lag={replica.lag_s(now_ms)}"
-        )
-        fields.append((f"slave{number}", description))
-    ring = manager.feeder.ring()
+        fields += live_fields(_replica_fields, manager, clock_ms)
+
     history = manager.history
     fields += [
+        *live_fields(replica_fields, source.replicas, _STAGE_WORDS, clock_ms),
         ("master_failover_state", manager.failover.phase.value),
         ("master_replid", history.id),
         ("master_replid2", history.second_id or NO_ID),
-        ("master_repl_offset", manager.offset),
+        ("master_repl_offset", live(getattr, engine.effects, "offset")),
         ("second_repl_offset", history.second_end + 1 if history.second_id else -1),
-        ("repl_backlog_active", int(ring is not None)),
-        ("repl_backlog_size", manager.settings.backlog_bytes),
-        ("repl_backlog_first_byte_offset", 0 if ring is None else ring.start + 1),
-        ("repl_backlog_histlen", 0 if ring is None else ring.end - ring.start),
+        *live_fields(backlog_fields, engine, manager.settings.backlog_bytes),
     ]
     if manager.data.divergence_count:
         fields.append(("grapevine_divergences", manager.data.divergence_count))
         fields.append(("grapevine_last_divergence", " ".join(manager.data.last_divergence.split())))
-    throttle = manager.throttling.throttle
-    slowest = throttle.waits_for(now_ms)
+
+    slowest = throttle.waits_for(clock_ms())
     fields.append(("repl_throttle_active", 1 if slowest else 0))
     if slowest:
+        do_not_keep()
         fields.append(("repl_throttle_waits_for", slowest))
     fields.append(("repl_throttle_activation_events", throttle.activation_count))
     fields.append(("repl_throttle_waited_ms", throttle.waited_ms))
@@ -54,6 +52,7 @@ def info_fields(manager: ReplicationManager, now_ms: int) -> list[tuple[str, obj
 def sync_fields(manager: ReplicationManager) -> list[tuple[str, object]]:
     """The counts of full and partial syncs, for the section `stats` of INFO."""
     feeder = manager.feeder
+    keep_until_changed(feeder)
     return [
         ("sync_full", feeder.full_sync_count),
         ("sync_partial_ok", feeder.partial_sync_count),
@@ -70,32 +69,42 @@ def reset_syncs(manager: ReplicationManager) -> None:
     feeder.full_sync_count = feeder.partial_sync_count = feeder.refused_partial_count = 0
 
 
-def _replica_fields(manager: ReplicationManager, now_ms: int) -> Iterator[tuple[str, object]]:
-    target = manager.target
+def _replica_fields(manager: ReplicationManager, clock_ms: Callable[[], int]) -> list[tuple[str, object]]:
+    target, link, is_up, offset = manager.target, manager.link, manager.link_up, manager.offset
     assert target is not None
-    link = manager.link
+    now_ms, is_whole = clock_ms(), int(manager.copy.is_whole)
     silent_s = max(0, now_ms - link.heard_ms) // 1000
     syncing = link.state in (LinkState.PREPARING, LinkState.LOADING)
-    yield "master_host", target.host
-    yield "master_port", target.port
-    yield "master_link_status", "up" if manager.link_up else "down"
-    yield "master_last_io_seconds_ago", silent_s if manager.link_up else -1
-    yield "master_sync_in_progress", int(syncing)
-    yield "slave_read_repl_offset", manager.offset
-    yield "slave_repl_offset", manager.offset
+
+    fields: list[tuple[str, object]] = [
+        ("master_host", target.host),
+        ("master_port", target.port),
+        ("master_link_status", "up" if is_up else "down"),
+        ("master_last_io_seconds_ago", silent_s if is_up else -1),
+        ("master_sync_in_progress", int(syncing)),
+        ("slave_read_repl_offset", offset),
+        ("slave_repl_offset", offset),
+    ]
     if syncing:
-        yield "master_sync_read_bytes", manager.replicator.loaded_bytes
-        yield "grapevine_old_data_kept", int(manager.copy.is_whole)
-        yield "master_sync_last_io_seconds_ago", silent_s
-    if not manager.link_up:
+        fields += [
+            ("master_sync_read_bytes", manager.replicator.loaded_bytes),
+            ("grapevine_old_data_kept", is_whole),
+            ("master_sync_last_io_seconds_ago", silent_s),
+        ]
+
+    if not is_up:
         down_s = -1 if link.down_since_ms is None else max(0, now_ms - link.down_since_ms) // 1000
-        yield "master_link_down_since_seconds", down_s
-        trouble = link.refused
-        if trouble is not None:
-            yield "grapevine_link_trouble", f"{trouble.cause.value}: {trouble.text}"
-    yield "grapevine_data_complete", int(manager.copy.is_whole)
-    yield "slave_read_only", 1
-    yield "replica_announced", int(manager.settings.announced)
+        fields.append(("master_link_down_since_seconds", down_s))
+        if (trouble := link.refused) is not None:
+            fields.append(("grapevine_link_trouble", f"{trouble.cause.value}: {trouble.text}"))
+
+    announced = int(manager.settings.announced)
+    return [
+        *fields,
+        ("grapevine_data_complete", is_whole),
+        ("slave_read_only", 1),
+        ("replica_announced", announced),
+    ]
 
 
 def role(manager: ReplicationManager, shown: Callable[[str], str] = str) -> Reply:

@@ -161,7 +161,7 @@ class Replica:
         return max(0, now_ms - self.heard_ms) // 1000
 
 
-@dataclass(slots=True)
+@dataclass  # without slots, so that INFO can watch it
 class Source:
     """All attached replicas, in the order they came.
 

@@ -72,7 +72,7 @@ TABLE: Mapping[tuple[Phase, FailoverEvent], tuple[Phase, FailoverStep]] = {
 }
 
 
-@dataclass(slots=True)
+@dataclass  # without slots, so that INFO can watch it
 class StandaloneFailover:
     """The state of one FAILOVER.
 

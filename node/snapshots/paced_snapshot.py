@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Protocol
-from weakref import WeakSet
+from weakref import ref
 
 from node.databases import snapshot_facts
 from node.engine.commands.slot_writer import SlotWriter
@@ -84,12 +84,12 @@ class _Abandoned:
         """The writer is closed already."""
 
 
-_open: Final[WeakSet[Paced]] = WeakSet()
+OPEN: Final[set[ref[Paced]]] = set()  # no WeakSet, so that compiled code sees at once that it is empty
 
 
 def open_snapshots(engine: Engine) -> list[Paced]:
     """The snapshots of this engine that are being written."""
-    return [each for each in _open if each.engine is engine] if _open else []  # a WeakSet iterates slowly
+    return [each for held in tuple(OPEN) if (each := held()) is not None and each.engine is engine]
 
 
 class Paced:
@@ -128,7 +128,7 @@ class Paced:
         # A step uses at most half the limit. The rest is for entries that clients' writes encode early.
         self._most_bytes = max(SLICE_BYTES, min(STEP_BYTES_MAX, limit_bytes // 2))
         self._halted_ms, self._waits_for_disk = engine.halted_ms, False
-        _open.add(self)
+        OPEN.add(ref(self, OPEN.discard))
 
     @property
     def waiting_bytes(self) -> int:
@@ -196,12 +196,12 @@ class Paced:
         if limit_us != catch_up_us:
             self._pace.spent(self._work_us() - began_us)
         if not more:
-            _open.discard(self)
+            OPEN.discard(ref(self))
         return more
 
     def close(self) -> None:
         """Ends the snapshot, whether it is complete or not."""
-        _open.discard(self)
+        OPEN.discard(ref(self))
         self._writer.close()
 
     def _encode(self, want_bytes: int) -> bool:

@@ -12,6 +12,7 @@ import trio
 
 from node.config.config import Config
 from node.config.tiering_parameters import check_tiering
+from node.engine.reports.kept import keep_until_changed
 from node.persistence.file_keys import PARAMETER as KEY_PARAMETER
 from node.persistence.file_keys import FileKeys
 from node.tiering.file import TierFile, open_tier_file
@@ -98,7 +99,9 @@ class Tiering:
         tier = self._tier
         yield "tiering_enabled", int(tier is not None)
         if tier is None or self._file is None:
+            keep_until_changed(self)
             return
+
         yield "tiering_state", "failed" if tier.problem else "full" if tier.is_full else "ok"
         yield "tiering_problem", tier.problem
         yield "tiering_file_system_full", int(tier.is_file_system_full)

@@ -594,7 +594,7 @@ class ClientStates:
         channel_count, pattern_count, shard_count = map(self._engine.observer.pubsub.name_count, KINDS)
         return [
             ("connected_clients", self._pump.client_count),
-            *self.held_keys.figures(),
+            *self.held_keys.figures().items(),
             ("tracking_clients", self._tracking_count - len(self._paused)),
             ("pubsub_clients", len(self._subscribers)),
             ("pubsub_channels", channel_count),

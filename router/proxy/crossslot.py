@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 from client.inspection.crossslot import LOSES_WORK, SPLIT_REMEDY
+from node.engine.reports.kept import keep_until_changed
 from node.engine.requests.reply import CommandError
 from router.hints import Hints
 
@@ -68,6 +69,7 @@ class CrossSlotErrors:
 
     def info_fields(self, layout: DatabaseLayout, *, splits: bool = False) -> Iterator[tuple[str, object]]:
         """The count, and the last case without an applied remedy. `splits`: `router-split-batches` is on."""
+        keep_until_changed(self, self._last)
         yield "grapevine_crossslot_errors", self._count
         for database, case in reversed(self._last.items()):
             if case.remedy == layout.crossslot_remedy(database) and not (case.may_split and splits):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from router.proxy.dedicated_connections import keys_of
@@ -54,11 +54,13 @@ class HeldKeys:
             if client.node_watch is not None:
                 self._watching.add(client, client.node_watch.keys)
 
-    def figures(self) -> Iterator[tuple[str, int]]:
+    def figures(self) -> dict[str, int]:
         """Fields of INFO. A client that a pause holds counts as blocked too."""
         self.update()
-        paused = sum(not each.waits_for_limit for each in self._census.stalled())
-        yield "blocked_clients", len(self._waiting.clients) + paused
-        yield "watching_clients", len(self._watching.clients)
-        yield "total_watched_keys", len(self._watching.keys)
-        yield "total_blocking_keys", len(self._waiting.keys)
+        paused = [each for each in self._census.stalled() if not each.waits_for_limit]
+        return {
+            "blocked_clients": len(self._waiting.clients) + len(paused),
+            "watching_clients": len(self._watching.clients),
+            "total_watched_keys": len(self._watching.keys),
+            "total_blocking_keys": len(self._waiting.keys),
+        }

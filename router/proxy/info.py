@@ -17,6 +17,7 @@ import trio
 from client.resp import encode_command
 from client.topology import parse_fields
 from node.engine.proxy.info_join import (
+    QUICK_REPORTS_MAX,
     CompressionJoin,
     MemoryJoin,
     SectionJoin,
@@ -234,7 +235,7 @@ class PrimaryReports:
         if "commandstats" in sections:
             own = sections["commandstats"]
             sections["commandstats"] = yield from summed_commandstats(own, present + former, forwarded)
-        if "namespaces" in sections and any(_lines(present, "namespaces")):
+        if "namespaces" in sections and any(report.get("namespaces") for report in present):
             yield
             sections["namespaces"] = finished(
                 summed_info(_fields(present, "namespaces"), _fields(former, "namespaces"))
@@ -245,13 +246,10 @@ class PrimaryReports:
             missing: list[SectionTexts] = [{}] * missing_count
             sections["hitratio"] = finished(combine(_fields(present + missing, "hitratio")).items())
         if "keyspace" in sections:
-            yield
+            if len(present) > QUICK_REPORTS_MAX:
+                yield
             sections["keyspace"] = client_keyspace(present, layout)
 
 
-def _lines(reports: Iterable[SectionTexts], section: str) -> list[bytes]:
-    return [report.get(section, b"") for report in reports]
-
-
 def _fields(reports: Iterable[SectionTexts], section: str) -> list[dict[str, str]]:
-    return list(map(parse_fields, _lines(reports, section)))
+    return [parse_fields(report.get(section, b"")) for report in reports]

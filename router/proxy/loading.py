@@ -169,7 +169,7 @@ class LoadingWatch:
             return self._router.config.flag("router-hide-cluster")
         if len(self._loading) == len(self._primaries):
             return True
-        return any(_is_running(self._primaries[shard]) for shard in self._loading)
+        return bool(self._loading) and any(_is_running(self._primaries[shard]) for shard in self._loading)
 
     def _doubted(self) -> list[str]:
         return [

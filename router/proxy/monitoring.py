@@ -23,11 +23,13 @@ from node.engine.proxy.forwarding import Client
 from node.engine.proxy.gathering import Patience
 from node.engine.proxy.info_join import stand_alone_cluster, with_values
 from node.engine.proxy.reply_values import read_values
+from node.engine.reports.info_sections import text_reply
+from node.engine.reports.kept import Kept
 from node.engine.requests.info_lines import finished
 from node.engine.requests.phrases import ErrorCause
-from node.engine.requests.reply import POLL_NAME, CommandError, Reply, Verbatim
+from node.engine.requests.reply import POLL_NAME, CommandError, Reply
 from node.engine.requests.steps import SharedSteps, Steps, at_once, in_slices
-from node.monitoring.info import LOCAL, choose, collect_lines, format_sections
+from node.monitoring.info import LOCAL, Choice, choose, collect_at_once, collect_lines, format_sections
 from node.network.endpoints import info_for
 from router.proxy import info, reports
 from router.proxy.attempts import timed_out
@@ -53,6 +55,7 @@ INFO_SECTIONS_MAX: Final = 64  # more arguments than that can only repeat a sect
 # A join without a task holds all clients, and each is computed for one client alone.
 GATHERED_REPLIES_MAX: Final = 32
 GATHERED_BYTES_MAX: Final = 8_192
+GATHERED_COMMANDS_MAX: Final = 32  # each has its percentiles computed
 GATHERED_ENTRIES_MAX: Final = 64  # of the router's own log; more would hardly fit in those bytes
 SHORT_REPORTS: Final = frozenset(
     {"total", "latest", "history", "newest_calls", "newest_entries", "denials", "memory_stats"}
@@ -92,7 +95,7 @@ def _info_steps(client: Client, text: SharedSteps[bytes]) -> Steps[Reply]:
 
 
 def _info_reply(client: Client, text: bytes) -> Reply:
-    return Verbatim(b"txt", info_for(client, with_role(client, text) if client.is_redirected else text))
+    return text_reply(info_for(client, with_role(client, text) if client.is_redirected else text))
 
 
 def _ready(reply: Reply) -> Steps[Reply]:
@@ -130,6 +133,7 @@ class Monitoring:
         self._unjoined: dict[int, _Unjoined] = {}  # by the client's id
         self._users = ClusterUserFigures(router, start)
         self._router = router
+        self._conf_path = Kept(partial(followed_conf_path, router.config))
         self.loading = LoadingWatch(router)
         self._sibling_logs = None if siblings is None else SiblingLogs(siblings)
         self._siblings: SiblingFigures | None = None
@@ -202,13 +206,16 @@ class Monitoring:
         return _info_steps(client, text)
 
     def _info_text(self, question: _Question) -> Steps[bytes]:
-        """Joins the other members' reports with the router's own figures."""
         sections = yield from collect_lines(self._router, question.names)
+        return (yield from self._joined_text(question, sections))
+
+    def _joined_text(self, question: _Question, sections: info.SectionTexts) -> Steps[bytes]:
+        """Joins the other members' reports with the router's own `sections`."""
         is_local = LOCAL in question.names
 
         # A drop-in shows the file of the one server that it stands for.
         has_server = "server" in sections and (is_local or not question.is_redirected)
-        if has_server and (path := followed_conf_path(self._router.config)):
+        if has_server and (path := self._conf_path.get()):
             name = "config_file" if question.hides_cluster else "grapevine_redis_conf"
             sections["server"] = with_values(sections["server"], {name: path})
 
@@ -304,7 +311,9 @@ class Monitoring:
     def _gather_info(self, client: Client, words: list[bytes]) -> bool:
         choice = choose(words[1 : 1 + INFO_SECTIONS_MAX])
         names = choice.names
-        if not choice.is_quick or LOCAL in names or not names <= self._joined_sections:
+        if "users" in names or LOCAL in names or not names <= self._joined_sections:
+            return False  # the section `users` needs all members, and not only the primaries
+        if "latencystats" in names and len(self._router.engine.registry.used()) > GATHERED_COMMANDS_MAX:
             return False
         if "persistence" in names and self.loading.seems_loading():
             return False
@@ -313,7 +322,7 @@ class Monitoring:
         layout = self._states.layout_of(links.identity)
         question = _Question(names, layout, False, hides_cluster(client), client.is_redirected, b"")
         if names.isdisjoint(info.SUMMED_SECTIONS):
-            return client.gather((), partial(self._join_info, client, question, (), names))
+            return client.gather((), partial(self._join_info, client, choice, question, (), names))
 
         # A crowd shares the rounds of `refresh`, which also finds out whether a silent primary is back.
         routes = links.routes
@@ -324,12 +333,13 @@ class Monitoring:
 
         self._last_gatherer_id = client.id
         asked = self._reports.needed_for(routes, names)
-        join = partial(self._join_info, client, question, routes.owners, asked)
+        join = partial(self._join_info, client, choice, question, routes.owners, asked)
         return client.gather(routes.slots, join, info.request_for(asked)[0], 1, self._info_patience)
 
     def _join_info(
         self,
         client: Client,
+        choice: Choice,
         question: _Question,
         primaries: Sequence[Address],
         asked: frozenset[str],
@@ -337,7 +347,8 @@ class Monitoring:
     ) -> bytes:
         for address, reply in zip(primaries, replies, strict=True):
             self._reports.take(address, asked, reply)
-        return client.encoded(_info_reply(client, at_once(self._info_text(question))))
+        text = at_once(self._joined_text(question, collect_at_once(self._router, choice)))
+        return client.encoded(_info_reply(client, text))
 
     def _gather_report(self, name: str, client: Client, words: list[bytes]) -> bool:
         routes: SlotOwners = client.pool.links.routes

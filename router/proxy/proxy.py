@@ -139,6 +139,7 @@ from node.engine.proxy.hot import Hot
 from node.engine.proxy.memcached_client import MemcachedClient
 from node.engine.proxy.pipeline import OUTCOME_UNKNOWN
 from node.engine.proxy.pump import ProxyPump
+from node.engine.reports.kept import checked, keep_until_changed, live_fields
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import BLOCKED, CommandError, Failure
 from node.monitoring.slices import run_in_slices
@@ -337,14 +338,21 @@ class Proxy:
 
     def info_fields(self) -> Iterable[tuple[str, object]]:
         """For the section `cluster` of INFO."""
-        clients = self._pump.forwarded_count
+        keep_until_changed(self._config)
         yield "grapevine_router_mode", self._config.text("router-mode")
-        yield "grapevine_carried_clients", clients
-        yield "grapevine_hot_key_answers", self.hot.answered
-        yield "grapevine_hot_key_spread", self.hot.spread
-        yield "grapevine_node_connections", len(self._pump.sessions) - clients
-        yield "grapevine_split_batches", self._batches.count
-        yield from self._crossslot.info_fields(self._engine.database_layout, splits=self._config.flag(SPLITS))
+        yield from live_fields(self._counter_fields)
+        layout = checked(getattr, self._engine, "database_layout")
+        yield from self._crossslot.info_fields(layout, splits=self._config.flag(SPLITS))
+
+    def _counter_fields(self) -> Iterable[tuple[str, object]]:
+        clients = self._pump.forwarded_count
+        return (
+            ("grapevine_carried_clients", clients),
+            ("grapevine_hot_key_answers", self.hot.answered),
+            ("grapevine_hot_key_spread", self.hot.spread),
+            ("grapevine_node_connections", len(self._pump.sessions) - clients),
+            ("grapevine_split_batches", self._batches.count),
+        )
 
     # --- clients connect and disconnect ---------------------------------------------------------------
 

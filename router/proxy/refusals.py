@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from node.engine.reports.kept import keep_until_changed
 from node.engine.requests.phrases import ErrorCause
 from router.time_limits import REFUSAL_LASTS_MS, REFUSAL_OVER_MS
 
@@ -58,6 +59,7 @@ class Refusals:
         self._spans_ms.pop(address, None)
 
     def info_fields(self) -> Iterator[tuple[str, object]]:
+        keep_until_changed(self)
         yield "grapevine_refused_node_connections", self._count
         if self._count:
             yield "grapevine_refused_node_last_time", self._last_s

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from client.errors import Failed
 from node.config.service_parameters import UNIX_SOCKETS
-from node.config.siblings import Siblings
+from node.config.siblings import CONF_RECORD, LAUNCHER_LOCK, OWN_CONF_RECORD, Siblings
 from node.context import process_of
 from node.engine.proxy.reply_values import with_values
+from node.engine.reports.info_sections import file_identity
+from node.engine.reports.kept import checked, do_not_keep, keep_until_changed
 from node.engine.requests.reply import CommandError
 from node.lifecycle.launcher_link import LauncherLink
 from node.network.member_requests import member_login
-from router.conf_record import OF_THE_LAUNCHER, ConfRecord, drop_in_conf_path, read_drop_in_record
+from router.conf_record import OF_THE_LAUNCHER, ConfRecord, read_drop_in_record
 from router.proxy.hidden_cluster import hides_cluster
 
 if TYPE_CHECKING:
@@ -40,12 +44,19 @@ def followed_conf(config: Config) -> ConfRecord | None:
 
 
 def followed_conf_path(config: Config) -> str | None:
-    """The path of the `followed_conf`."""
+    """The path of the `followed_conf`. As a Kept, it is read again only when one of the files has changed."""
+    keep_until_changed(config)
+    directory = Path(config.text("dir")).absolute().parent
+    for name in (LAUNCHER_LOCK, CONF_RECORD, OWN_CONF_RECORD):
+        checked(file_identity, os.fsencode(directory / name))
+
     siblings = Siblings.of(config)
     try:
-        return None if siblings is None else drop_in_conf_path(siblings.directory)
+        record = None if siblings is None else read_drop_in_record(siblings.directory)
     except Failed, OSError:  # as there
+        do_not_keep()
         return None
+    return None if record is None else record.path
 
 
 def stand_alone_config(reply: bytes, config: Config) -> bytes:

@@ -31,6 +31,7 @@ from node.command_table import CommandSpec
 from node.commands import all_commands
 from node.config.config import Config
 from node.context import InfoSection, leads_stream
+from node.engine.reports.info_sections import Sources
 from node.engine.requests.engine import Engine
 from node.engine.requests.reply import Push, Reply, SetReply
 from node.engine.requests.session import Session
@@ -355,6 +356,7 @@ class Ours:
         self.cluster = None
         self.persistence = None
         self.active_expiry = True
+        self.info_sources: Sources | None = None
         self.info_sections: Mapping[str, InfoSection] = {}
         self.stopped: bool | None = None  # or the `now` of the stop
         self.namespaces = NamespaceManager(

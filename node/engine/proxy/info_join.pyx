@@ -13,8 +13,9 @@ from node.engine.memory.span cimport Span, span_bytes, span_equal, span_of, span
 from node.engine.proxy.frames cimport span_of_bytes
 from node.engine.requests.info_lines cimport Lines, ratio
 
+QUICK_REPORTS_MAX = 4  # all sections of so many primaries are one step
+
 cdef enum:
-    QUICK_REPORTS_MAX = 4  # all sections of so many primaries are one step
     DIGITS_MAX = 18
 
 cdef enum Rule:

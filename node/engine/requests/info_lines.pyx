@@ -37,7 +37,10 @@ cdef inline int _append_label(Buf *lines, const char *label) except -1:
 
 
 cdef inline int _append_name(Buf *lines, const char *name) except -1:
-    cdef size_t name_bytes = strlen(name)
+    return _append_measured_name(lines, name, strlen(name))
+
+
+cdef inline int _append_measured_name(Buf *lines, const char *name, size_t name_bytes) except -1:
     buf_reserve(lines, name_bytes + 1)
     memcpy(lines.data + lines.used_bytes, name, name_bytes)
     lines.data[lines.used_bytes + name_bytes] = c":"
@@ -113,8 +116,8 @@ cdef class Lines:
     cdef int end_line(self) except -1:
         return buf_append(&self._text, b"\r\n", 2)
 
-    cdef int number(self, const char *name, int64_t value) except -1:
-        _append_name(&self._text, name)
+    cdef int _number(self, const char *name, size_t name_bytes, int64_t value) except -1:
+        _append_measured_name(&self._text, name, name_bytes)
         _append_number(&self._text, value)
         return self.end_line()
 
@@ -265,6 +268,18 @@ def sections_text(node, tuple sections not None):
         if section.is_optional and lines._text.used_bytes == body:
             lines._text.used_bytes = begin
     return lines.text()
+
+
+def lines_at_once(node, tuple sections not None):
+    """The result of `lines_by_section`, for sections that are short."""
+    cdef Lines lines = Lines.__new__(Lines)
+    cdef Section section
+    cdef dict found = {}
+    for section in sections:
+        for _ in section.write(node, lines) or ():
+            pass
+        found[section.name] = _take(lines)
+    return found
 
 
 def lines_by_section(node, tuple sections not None):

@@ -1,20 +1,20 @@
-"""INFO at a cluster's node: what it keeps follows each change, and it makes few calls."""
+"""INFO at a cluster's node: what it keeps follows each change, and it runs no Python."""
 
-import sys
 from pathlib import Path
 
 import pytest
 
 from client.topology import parse_fields
 from node.engine.requests.dialled_host import DIALLED
+from node.engine.requests.session import Session
 from node.monitoring.info import render
 from node.network.endpoints import info_for
 from node.server import Node
 from tests.node.cluster.parts import members
 from tests.support.oracle import Ours
+from tests.support.python_calls import python_calls
 from tests.support.waiting import until
 
-CALLS_MAX = 190  # of Python functions, where resuming a generator counts. It takes about 160.
 BY_THE_CLOCK = ("server_time_usec", "lru_clock", "grapevine_clock_steady_ms", "grapevine_clock_offset_ms")
 BY_THE_CLOCK += ("grapevine_has_lease", "grapevine_follow_serving", "grapevine_reaches_majority")
 
@@ -42,31 +42,35 @@ def steady_fields(node: Node) -> list[tuple[str, str]]:
 
 def forget(node: Node) -> None:
     assert node.cluster is not None
-    node.config._rendered.clear()
+    node.info_sources = None
+    node.config._rendered = {}
     node.users._checked_login = None
     node.cluster._described = None
 
 
-def count_calls(node: Node) -> int:
-    events: list[str] = []
-    before = sys.getprofile()
-    sys.setprofile(lambda _frame, event, _argument: events.append(event))
-    try:
-        render(node)
-    finally:
-        sys.setprofile(before)
-    return events.count("call")
+def calls_of_info(node: Node) -> list[str]:
+    """Of Python functions, once the lines are kept. Renewing one part may change an owner of another."""
+    session = Session(node.engine)
+    with python_calls("ask") as calls:
+
+        def ask() -> bytes:
+            return session.feed(b"INFO\r\n")
+
+        for _ in range(4):
+            calls.clear()
+            assert b"grapevine_has_lease:1" in ask()
+    return calls[1:]
 
 
-@pytest.mark.extended
-async def test_info_makes_few_calls_and_follows_each_change(tmp_path: Path) -> None:
+@pytest.mark.slow
+async def test_info_runs_no_python_and_follows_each_change(tmp_path: Path) -> None:
     async with members(tmp_path) as cluster:
         primary, _ = await cluster.shard(replicas=1)
         node = primary.node
         assert node is not None
         await until(lambda: primary.cluster.shard_role.has_lease)
-        render(node)
-        assert count_calls(node) <= CALLS_MAX
+        assert calls_of_info(node) == []
+
         for command, name, value in CHANGES:
             assert not isinstance(reply := await primary.call(*command.split()), RuntimeError), reply
             shown = steady_fields(node)

@@ -15,6 +15,7 @@ from client.resp import encode_command
 from node.commands import all_commands
 from node.config.config import Config
 from node.engine.data.digest import digest
+from node.engine.reports.info_sections import Sources
 from node.engine.sockets.pump import Pump, boottime_ms
 from node.engine_factory import assemble_engine
 from node.network.background_jobs import BackgroundJobs
@@ -121,8 +122,9 @@ class PartsNode:
             self.engine, self.pump, self._wire, spool, self.config, random.Random(7)
         )
         self.pump.on_close = self.replication.on_close
+        self.info_sources: Sources | None = None
         self.info_sections = {
-            "replication": lambda: info_fields(self.replication, self.replication._clock_ms())
+            "replication": lambda: info_fields(self.replication, self.replication._clock_ms)
         }
         self.listener = socket.socket()
         self.listener.setblocking(False)

@@ -133,7 +133,7 @@ def test_reads_go_on_and_info_shows_it(primary: Primary) -> None:
         primary.turn(0)
     assert (received(writer), received(reader)) == (b"", b":20000\r\n")
     assert not primary.node.engine.paused, "MIGRATE and FT.DROPINDEX would fail"
-    info = dict(info_fields(primary.replication, primary.replication._clock_ms()))
+    info = dict(info_fields(primary.replication, primary.replication._clock_ms))
     assert (info["repl_throttle_active"], info["repl_throttle_waited_ms"]) == (1, 3)
     assert info["repl_throttle_waits_for"] == "replica 127.0.0.1:0"
     metrics = Exposition()
