@@ -344,7 +344,7 @@ class Persistence(DataFiles):
     def info_fields(self) -> list[tuple[str, object]]:
         """The section `persistence` of INFO."""
         save, stored, status = self._save, self.stored, self._status
-        keep_until_changed(self, stored, status, self._config, self._files.keys)
+        keep_until_changed(self, stored, status, self._config)
         if save is not None:
             do_not_keep()
 

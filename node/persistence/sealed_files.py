@@ -15,6 +15,7 @@ from typing import Final
 
 from gossip.sealing import key_id
 from node.engine.files.records import RecordOpener, RecordSealer, find_record, skip_records, skip_zeros
+from node.engine.reports.kept import keep_until_changed
 from node.persistence.file_keys import HEAD_BYTES, MAGIC, FileKeys, SealError, altered
 from node.snapshots.disk import SYNC_BYTES, Files, FreshFile
 
@@ -59,6 +60,7 @@ class SealedFiles(Files):
 
     @property
     def key_name(self) -> str:
+        keep_until_changed(self.keys)  # INFO shows it
         key = self.keys.keyring.keys[0]
         return "" if key is None else key_id(key).hex()
 
