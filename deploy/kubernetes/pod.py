@@ -4,7 +4,7 @@ No launcher assigns roles, and addresses change with each start. So, beyond `gra
 router`, the process
 
     discovers its peers   by resolving their pod names until it has met them (peer_search.py)
-    announces its name    to cluster clients, once DNS has it (own_name.py)
+    announces its name    to cluster clients once DNS has it; a new node joins only then (own_name.py)
     chooses its role      slots, or a primary to replicate (node/slots/first_role.py)
     sets maxmemory        to a share of the container's memory limit (memory_limit.py)
     saves snapshots       only if its volume has room for them (snapshot_room.py)
@@ -37,7 +37,7 @@ from deploy.kubernetes.fit import find_shortage
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
-from deploy.kubernetes.own_name import announce_name
+from deploy.kubernetes.own_name import announce_name, wait_to_join
 from deploy.kubernetes.peer_search import PeerSearch
 from deploy.kubernetes.pod_shape import PodShape, usage_of
 from deploy.kubernetes.removal import Removal
@@ -53,7 +53,7 @@ from gossip.shape import Shape, ShapeError
 from gossip.state import StateError
 from gossip.topology import Topology
 from node.backups.offsite import password_of
-from node.cluster.announcement import PREFERRED
+from node.cluster.announcement import PREFERRED, announced
 from node.cluster.gossip_keys import PARAMETER
 from node.config.argument_parser import Parser
 from node.config.config import Config, ConfigError, StartError
@@ -152,7 +152,11 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         memory = MemoryLimit(percent) if is_node and percent is not None else None
         process = _make_node(options, memory) if is_node else _make_router(options, start_console)
         process.searches = True
+
         with settled(process.config):
+            if is_node and has_names:
+                address, directory = announced(process.config, "node").host, process.config.text("dir")
+                trio.run(wait_to_join, socket.getfqdn(), address, Path(directory))
             run_to_end(
                 _live,
                 process,

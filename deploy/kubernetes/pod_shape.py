@@ -22,6 +22,7 @@ from deploy.advice.room import NodeSize
 from deploy.kubernetes.events import Record
 from deploy.kubernetes.fit import EvictionHold, FindShortage, Step
 from deploy.kubernetes.last_copy import SAVE_S
+from deploy.kubernetes.own_name import note_leaving
 from deploy.kubernetes.pod_rules import Change, PodRules, Stated
 from deploy.kubernetes.service_account import ServiceAccount
 from deploy.kubernetes.stateful_set import BRIEF_S, StatefulSet
@@ -181,6 +182,7 @@ class PodShape:
         self._record("Leaving", "Hands over its slots and its vote, then leaves the cluster")
         if await self._until_unneeded(terminated_s):
             await until_nobody_is_redirected(self._node.engine.errors_by_code)
+            note_leaving(service.state_directory)
             await service.leave()
             self.left = True
 

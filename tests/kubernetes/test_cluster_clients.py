@@ -8,10 +8,12 @@ import re
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from foundation.slots import SLOT_COUNT
 from tests.kubernetes.cluster_client import KEYS, Waits
 from tests.kubernetes.images import RELEASED, RELEASED_TAG
 from tests.kubernetes.namespace import IMAGE, Namespace
@@ -23,6 +25,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.kubernetes]
 # Any failover takes that library 1 to 2 s, and longer on a busy machine.
 TIMEOUT_S = 5
 ROLLOUT_S = 600
+NEW_SHARD_S = 2
 
 
 class Application:
@@ -121,6 +124,29 @@ def test_a_failover_after_a_rollout(release: Namespace, elsewhere: Namespace, ha
     with application.running("idle") as at_the_proxy:
         pass
     assert at_the_proxy.errors == []
+
+
+def test_a_new_shard_with_tls(release: Namespace, elsewhere: Namespace) -> None:
+    """The second time, the new pods get the volumes of those that have left."""
+    application = install(release, elsewhere, "tls.enabled=true,shards=1")
+    application.trust(release)
+
+    def has_shards(count: int) -> bool:
+        time.sleep(1)
+        lines = ask(release, "grapevine-0", "--tls", "--insecure", "cluster", "nodes")
+        sizes = [int(last) + 1 - int(first) for first, last in re.findall(r" (\d+)-(\d+)", lines)]
+        return sizes == [SLOT_COUNT // count] * count and len(nodes_of(release)) == 2 * count
+
+    for shards in (2, 1, 2):
+        with application.running("busy") as busy:
+            began = time.time()
+            release.upgrade(f"shards={shards}")
+            wait_until(partial(has_shards, shards), "the slots", within_s=180, describe=release.troubles)
+            took_s = time.time() - began
+
+        print(f"{shards} shards after {took_s:.0f} s; clients waited {busy.longest_s()} s at most")
+        assert busy.errors == []
+        assert shards == 1 or busy.longest_s() < NEW_SHARD_S, busy
 
 
 @pytest.mark.skipif(RELEASED is None, reason="GRAPEVINE_RELEASED names no sources: see images.py")

@@ -7,8 +7,9 @@ import pytest
 import trio
 
 from deploy.kubernetes import own_name
-from deploy.kubernetes.own_name import CACHED_S, announce_name
+from deploy.kubernetes.own_name import CACHED_S, DENIED_S, announce_name, note_leaving, wait_to_join
 from deploy.kubernetes.pod import _clients_use_names, parser
+from gossip.state import STATE_FILE
 from node.config.config import Config
 from tests.deploy.kubernetes.loopback_pods import LoopbackPods
 
@@ -50,6 +51,40 @@ async def test_the_name_is_announced_when_it_leads_here(
     assert trio.current_time() == announced_s
     assert config.text("cluster-announce-hostname") == NAME
     assert not member.awaits_name
+
+
+@pytest.mark.parametrize(
+    ("volume", "right_from_s", "starts_s"),
+    [
+        pytest.param("empty", (0,), 0, id="DNS has the name already"),
+        pytest.param("empty", (30,), 30 + DENIED_S, id="DNS has denied the name"),
+        pytest.param("empty", (0, 0, 0, 0, 20), 20 + DENIED_S, id="one of five servers has"),
+        pytest.param("of a member", (30,), 0, id="a restart"),
+        pytest.param("left", (30,), 30 + DENIED_S, id="scaled in and out again"),
+    ],
+)
+async def test_only_a_new_node_waits_for_its_name_to_join(
+    monkeypatch, autojump_clock, tmp_path, volume, right_from_s, starts_s
+):
+    servers = itertools.cycle(right_from_s)
+
+    async def resolve(_name):
+        if trio.current_time() < next(servers):
+            raise OSError("no such name")
+        return [OURS]
+
+    monkeypatch.setattr(own_name, "resolve", resolve)
+    if volume != "empty":
+        (tmp_path / STATE_FILE).touch()
+    if volume == "left":
+        note_leaving(tmp_path)
+
+    await wait_to_join(NAME, OURS, tmp_path)
+    assert trio.current_time() == starts_s
+
+    (tmp_path / STATE_FILE).touch()
+    await wait_to_join(NAME, "10.0.0.3", tmp_path)  # its next pod is a member's
+    assert trio.current_time() == starts_s
 
 
 @pytest.mark.parametrize(

@@ -63,6 +63,11 @@ def test_a_pod_does_not_stay_for_clients_that_never_learn() -> None:
     assert stayed_s(asks_s=60.0) == STAY_S
 
 
+@pytest.fixture(autouse=True)
+def volume(tmp_path, monkeypatch):
+    monkeypatch.setattr(Membership, "state_directory", tmp_path, raising=False)
+
+
 class Membership:
     """The cluster as the member `c` sees it. `replicas`: of the StatefulSet; None if it may not be read."""
 
