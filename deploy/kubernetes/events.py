@@ -41,6 +41,7 @@ REASONS: Final = {
     "VolumeTooSmall": "Warning",
     "JoinRefused": "Warning",
     "WrongGossipKey": "Warning",
+    "RouterLost": "Warning",
 }
 QUEUE_MAX: Final = 32
 BURST: Final = 20  # after these, one event per INTERVAL_S: a flapping cluster must not flood the API

@@ -11,6 +11,7 @@ router`, the process
     protects its shard    if it is told to stop with the last copy (last_copy.py)
     holds back a step     that would evict data (fit.py)
     waits for its turn    as a router, while the nodes restart (router_turn.py)
+    removes lost routers  from the Services, as a router (lost_routers.py)
     waits for nobody      when the whole cluster is being removed (removal.py)
     reports events        to Kubernetes (events.py)
 """
@@ -35,6 +36,7 @@ from deploy.advice.room import NodeSize
 from deploy.kubernetes.events import Record, WrongKeyEvents, record_roles, recording_events
 from deploy.kubernetes.fit import find_shortage
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
+from deploy.kubernetes.lost_routers import LostRouters
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
 from deploy.kubernetes.own_name import announce_name, wait_to_join
@@ -357,6 +359,9 @@ async def _find_part(
                 await announce_name(socket.getfqdn(), process.cluster, process.config)
             await _take_part(process, service, shape, pod_shape)
         else:
+            if account is not None:
+                nursery.start_soon(LostRouters(service, account, socket.gethostname(), record).run)
+
             calm_s = NAMED_CALM_S if has_names else CALM_S
             turn = RouterTurn(service, StatefulSet(account, nodes[0].partition(".")[0]), _grace_s(), calm_s)
             process.before_drain = partial(_wait_for_turn, turn, account)

@@ -34,17 +34,23 @@ class Machine:
     memory_group: str
 
     @contextmanager
-    def down(self) -> Iterator[None]:
-        """Drops all its packets during the block, and kills its containers without notice to their peers."""
+    def cut_off(self) -> Iterator[None]:
+        """Drops all its packets during the block."""
         run(f"ip -n {self.hub} link set {self.link} nomaster")
         try:
+            yield
+        finally:
+            run(f"ip -n {self.hub} link set {self.link} master br0")
+
+    @contextmanager
+    def down(self) -> Iterator[None]:
+        """Also kills its containers, without notice to their peers."""
+        with self.cut_off():
             for members in Path(self.memory_group, "kubepods").rglob("cgroup.procs"):
                 with suppress(FileNotFoundError, ProcessLookupError):  # containers die with their sandbox
                     for pid in members.read_text().split():
                         os.kill(int(pid), signal.SIGKILL)
             yield
-        finally:
-            run(f"ip -n {self.hub} link set {self.link} master br0")
 
     @contextmanager
     def short_of_memory(self) -> Iterator[None]:

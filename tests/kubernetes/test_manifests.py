@@ -114,6 +114,9 @@ def test_rights_are_for_what_exists(directory: Path) -> None:
     names = {f"{each['kind'].lower()}s": set() for each in objects}
     for each in objects:
         names[f"{each['kind'].lower()}s"].add(each["metadata"]["name"])
+    sets = of_kind(objects, "StatefulSet").items()
+    names["pods"] = {f"{name}-{number}" for name, each in sets for number in range(each["spec"]["replicas"])}
+
     roles = [*of_kind(objects, "Role").values(), *of_kind(objects, "ClusterRole").values()]
     for rule in (rule for role in roles for rule in role["rules"]):
         for resource in rule["resources"]:

@@ -122,7 +122,7 @@ podDisruptionBudget:
   enabled: true # drains evict one pod at a time, whether node or router
 
 rbac:
-  create: true # lets pods read their StatefulSet and ConfigMap, which scaling in needs, and record events. With Argo CD, it lets a Job make the keys
+  create: true # lets pods read their StatefulSet and ConfigMap, which scaling in needs, record events, and delete a router's pod on a lost machine. With Argo CD, it lets a Job make the keys
 serviceAccount:
   create: true
   name: ""

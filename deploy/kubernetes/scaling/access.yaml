@@ -10,6 +10,12 @@ rules: # the StatefulSet has no resourceNames: kustomize would take its name for
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [grapevine], verbs: [get]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
+  - apiGroups: [""] # a router deletes the pod of one whose machine is lost, which takes that out of the Services
+    resources: [pods]
+    verbs: [get, delete]
+    resourceNames: # kustomize adds no namePrefix to these
+      - grapevine-router-0
+      - grapevine-router-1
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

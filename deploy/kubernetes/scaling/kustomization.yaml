@@ -1,4 +1,5 @@
-# The base, with pods that understand `kubectl scale` in both directions and record events.
+# The base, with pods that understand `kubectl scale` in both directions, record events,
+# and take the router of a lost machine out of the Services.
 #   kubectl apply -k deploy/kubernetes/scaling
 #   kubectl scale statefulset/grapevine --replicas=12
 # An overlay that has the rights of zones/ too needs both access.yaml and one serviceAccountName.

@@ -16,6 +16,16 @@ rules: # the StatefulSet has no resourceNames: kustomize would take its name for
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}], verbs: [get]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
+  {{- $routers := $layout.hasRouters | ternary (int .Values.router.replicaCount) 0 }}
+  {{- if gt $routers 1 }}{{/* an empty list of names would mean all pods */}}
+  - apiGroups: [""] # a router deletes the pod of one whose machine is lost, which takes that out of the Services
+    resources: [pods]
+    verbs: [get, delete]
+    resourceNames: # kustomize adds no namePrefix to these
+      {{- range until $routers }}
+      - {{ $name }}-router-{{ . }}
+      {{- end }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
