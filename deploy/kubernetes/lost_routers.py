@@ -34,13 +34,14 @@ class LostRouters:
         self._service, self._account, self._record = service, account, record
         self._stateful_set = own_pod.rpartition("-")[0]
         self._rules = LostRouterRules(own_pod)
-        self._last_problem = ""
+        self._reported: set[int] = set()  # the statuses of failed requests, since a router has died
 
     async def run(self) -> None:
         service = self._service
         while True:
             topology = service.topology
             if not (dead := self._rules.to_probe(topology)):
+                self._reported.clear()
                 await service.wait_changed(topology.version)
                 continue
 
@@ -113,10 +114,10 @@ class LostRouters:
         raise ApiError(NO_RESPONSE, "Kubernetes does not answer: the request timed out")
 
     def _report(self, error: ApiError) -> None:
-        if str(error) != self._last_problem:
+        if error.status not in self._reported:
             level = logging.INFO if error.final else logging.WARNING  # the permission is optional
             log.log(level, "a dead router may stay in the Services until Kubernetes notices: %s", error)
-        self._last_problem = str(error)
+        self._reported.add(error.status)
 
 
 async def _answers(router: DeadRouter) -> bool:
