@@ -168,3 +168,11 @@ serves as well as it has so far, and so does the 128Mi of a release from before 
     {{- end }}
   {{- end }}
 {{- end }}
+
+{{/*
+When Helm deletes the pod of a hook. No uninstallation would, so a failed one goes too, once Helm has printed its log.
+Helm before 3.18 prints none.
+*/}}
+{{- define "grapevine.hookDeletion" -}}
+before-hook-creation,hook-succeeded{{ if semverCompare ">=3.18.0-0" .Capabilities.HelmVersion.Version }},hook-failed{{ end }}
+{{- end }}

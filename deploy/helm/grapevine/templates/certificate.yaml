@@ -14,7 +14,7 @@ spec:
   usages: [digital signature, key encipherment, server auth, client auth]
   issuerRef: {{- toYaml .Values.tls.certManager.issuerRef | nindent 4 }}
 {{- else }}
-{{- /* An upgrade keeps the CA, and issues a new certificate only for new names. Pods do not mount the CA's key. */}}
+{{- /* An upgrade or a reinstall keeps the CA, and issues a new certificate only for new names. Pods do not mount the CA's key. */}}
 {{- $installed := lookup "v1" "Secret" $space (print $name "-tls") }}
 {{- $data := $installed.data | default dict }}
 {{- $covered := join "," $names }}
@@ -30,7 +30,8 @@ spec:
 {{- end }}
 apiVersion: v1
 kind: Secret
-{{ include "grapevine.metadata" (dict "root" . "suffix" "-tls" "annotations" (dict "grapevine/dns-names" $covered)) }}
+{{- /* The clients that trust the CA outlive an uninstallation. */}}
+{{ include "grapevine.metadata" (dict "root" . "suffix" "-tls" "annotations" (dict "grapevine/dns-names" $covered "helm.sh/resource-policy" "keep")) }}
 type: kubernetes.io/tls
 data: {{- toYaml $data | nindent 2 }}
 {{- end }}

@@ -26,7 +26,7 @@ hook of the revision that it returns to, which cannot know what comes later.
 {{- if and $shrinks (dig "status" "readyReplicas" 0 $installed) }}{{ $operations = append $operations "upgrade" }}{{ end }}
 {{- end }}
 {{- range $operations }}
-{{- $hook := dict "helm.sh/hook" (print "pre-" .) "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-failed" }}
+{{- $hook := dict "helm.sh/hook" (print "pre-" .) "helm.sh/hook-delete-policy" (include "grapevine.hookDeletion" $) "helm.sh/hook-output-log-policy" "hook-failed" }}
 ---
 apiVersion: v1
 kind: Pod

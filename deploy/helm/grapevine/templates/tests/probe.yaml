@@ -1,7 +1,7 @@
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- $service := first $layout.services }}
 {{- $protocol := has .Values.architecture (list "memcached" "manage") | ternary .Values.architecture "redis" }}
-{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-succeeded,hook-failed" }}
+{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" (include "grapevine.hookDeletion" .) "helm.sh/hook-output-log-policy" "hook-succeeded,hook-failed" }}
 apiVersion: v1
 kind: Pod
 {{ include "grapevine.metadata" (dict "root" . "suffix" "-test" "component" "test" "annotations" $hook) }}
