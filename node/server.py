@@ -257,6 +257,7 @@ class Node:
                 crash_fields,
                 self._clock.info_fields,
                 partial(stemmer_fields, self.engine),
+                *(() if config.is_member else [self._refusals.info_fields]),
             ),
             "replication": Part(partial(report.info_fields, self.replication, boottime_ms)),
             "syncs": Part(partial(report.sync_fields, self.replication)),
@@ -986,7 +987,7 @@ def _is_redis_form(arguments: argparse.Namespace) -> bool:
     return bool(names) and names.isdisjoint(own_names)
 
 
-def main(argv: Sequence[str] | None = None) -> int:
+def main(argv: Sequence[str] | None = None, run: Callable[[Node], Awaitable[None]] = serve) -> int:
     """Runs one node. Returns the exit status: 0 after a requested stop, 1 if it could not start, and
     EXIT_WRITES_LOST if it has stopped with writes that no replica of its shard has confirmed.
     """
@@ -1003,7 +1004,7 @@ def main(argv: Sequence[str] | None = None) -> int:
                 print(f"grapevine node: {line}", file=sys.stderr)
         with settled(config):
             node = Node(config, replica_of=arguments.replica_of)
-            run_to_end(serve, node, mendable=(StartError, StateError))
+            run_to_end(run, node, mendable=(StartError, StateError))
     except (ConfigError, StartError, StateError) as error:
         print(f"grapevine node: {error}", file=sys.stderr)
         return 1

@@ -37,3 +37,7 @@ class WriteRefusals:
         self._engine.write_refusal = next(filter(None, self._texts.values()), None)
         faults = (each for why, each in self._texts.items() if why is not Reason.FOLLOWING)
         self.fault = next(filter(None, faults), None)
+
+    def info_fields(self) -> list[tuple[str, object]]:
+        """For the INFO of a stand-alone node. A member has this field in the section `cluster`."""
+        return [("grapevine_writes_refused", self.fault.decode())] if self.fault else []

@@ -40,6 +40,7 @@ from client.topology import parse_address
 from client.units import duration, percent
 from client.user_figures import sum_users
 
+PENDING_FIELD: Final = "grapevine_pod_pending"  # the parameters of its manifests that a pod has not taken
 CLOCKS_APART_S: Final = 2.0
 BACKUP_AGE_MAX_S: Final = 26 * 3600
 MEMBERS_NAMED: Final = 3
@@ -197,6 +198,11 @@ def _settings(views: Sequence[NodeView]) -> Iterator[Finding]:
         yield Finding(
             f"{_named(members)} cannot apply the cluster's setting of {names.replace(',', ', ')}",
             "The log has the reason. Remove the cause and set it again, or run grapevine config reset.",
+        )
+    for names, members in _grouped(views, PENDING_FIELD).items():
+        yield Finding(
+            f"the manifests state another {names.replace(',', ', ')} than {_named(members)} can take now",
+            "Unless a rollout is under way, see the pods' logs. If those give no reason, restart the pods.",
         )
 
 

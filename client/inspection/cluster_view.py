@@ -2,13 +2,17 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Self
+from typing import Final, Self
+from urllib.parse import unquote
 
 from client.errors import Obstacle, obstacle_of
 from client.inspection.member_health import state_text
 from client.inspection.node_view import NodeView, Views
 from client.topology import Address, NodeLine
 from foundation.slots import numbered
+
+POD_FIELD: Final = "grapevine_pod_name"
+ABSENT_FIELD: Final = "grapevine_pods_absent"  # HOST/POD/MACHINE/ZONE of each member that gossip holds dead
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +28,9 @@ class Row:
     state: str  # 'ok', or what is wrong
     id: str
     memory_bytes: int
+    pod: str = ""  # these three are '' if they are not known
+    machine: str = ""
+    zone: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +100,7 @@ def build_rows(views: Views) -> list[Row]:
         views: per address what the member said, or why it did not answer.
     """
     answered = [view for view in views.values() if not isinstance(view, str)]
-    shard_of = _shards(answered)
+    shard_of, absent = _shards(answered), _absent_places(answered)
     rows = []
     for address, view in views.items():
         if isinstance(view, str):
@@ -116,6 +123,7 @@ def build_rows(views: Views) -> list[Row]:
                     view,
                     known,
                     0,
+                    *absent.get(address.host, ()),
                 )
             )
             continue
@@ -131,12 +139,22 @@ def build_rows(views: Views) -> list[Row]:
                 state=state_text(view),
                 id=view.id,
                 memory_bytes=view.memory_bytes,
+                pod=view.info.get(POD_FIELD, ""),
+                machine=view.info.get("machine", ""),
+                zone=view.place.zone,
             )
         )
     if len({address.host for address in views}) > 1:  # a port does not say which machine is meant
         rows = [replace(row, node=row.address) for row in rows]
     order = {"primary": 0, "replica": 1, "unknown": 2, "router": 3}
     return sorted(rows, key=lambda row: (row.shard == 0, row.shard, order[row.role], row.address))
+
+
+def _absent_places(answered: Sequence[NodeView]) -> dict[str, list[str]]:
+    """The pod, machine and zone of dead pods, by their hosts."""
+    entries = {entry for view in answered for entry in view.info.get(ABSENT_FIELD, "").split(",") if entry}
+    parts = (list(map(unquote, each.split("/"))) for each in sorted(entries))
+    return {host: place[:3] for host, *place in parts}
 
 
 def _shards(answered: Sequence[NodeView]) -> dict[str, int]:

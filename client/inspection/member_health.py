@@ -138,7 +138,7 @@ def write_refusal(info: Mapping[str, str]) -> str:
     """The error that writes get from a primary with this INFO; '' if it takes them, or is a replica."""
     if info.get("role") == "slave":
         return ""
-    return info.get("grapevine_writes_refused", disk_failure(info))  # only members have the field
+    return info.get("grapevine_writes_refused", disk_failure(info))  # Redis has no such field
 
 
 def disk_failure(info: Mapping[str, str]) -> str:

@@ -127,12 +127,15 @@ class PlainScreen:
 def member_cells(rows: Sequence[Row], *, plain: bool) -> tuple[list[str], list[list[str]]]:
     """The headings and the lines of the members' table. The last column has the pid."""
     named = any(row.node != row.address for row in rows)  # on several machines, the address is the name
-    headings = ["node", "role", *([] if plain else ["shard", "slots"]), *["address"] * named, "pid"]
+    # A pod's address says nothing about where it runs.
+    places = ["pod", "machine", "zone"] if any(row.pod for row in rows) else []
+    headings = ["node", "role", *([] if plain else ["shard", "slots"]), *["address"] * named, *places, "pid"]
 
     lines = []
     for row in rows:
-        place = [] if plain else [str(row.shard or ""), row.slots]
-        lines.append([row.node, row.role, *place, *[row.address] * named, str(row.pid or "")])
+        part = [] if plain else [str(row.shard or ""), row.slots]
+        place = [row.pod, row.machine, row.zone] if places else []
+        lines.append([row.node, row.role, *part, *[row.address] * named, *place, str(row.pid or "")])
     return headings, lines
 
 

@@ -13,6 +13,7 @@ from client.inspection.cluster_checks import check_cluster
 from client.inspection.cluster_view import ClusterView, Row, build_rows
 from client.inspection.crashes import recent_crash
 from client.inspection.databases import databases_of, layout_of
+from client.inspection.full_shards import find_full_shards
 from client.inspection.health import (
     REPORTED,
     find_troubles,
@@ -60,7 +61,14 @@ class ClusterStatus:
         self.namespaces = total_usage(each.info for each in ClusterView.of(seen).shards())
 
         self.crashes = [f"{at} {crash}" for at, each in answered.items() if (crash := recent_crash(each))]
-        findings = [*judge(seen, _WARNED), *check_cluster(seen), *trio.run(check_router_load, seen)]
+        self.read_only = read_only_state(seen)
+        full = {} if self.read_only else trio.run(find_full_shards, seen)
+        warned = [
+            each
+            for each in judge(seen, _WARNED)
+            if each.kind is not ProblemKind.MEMORY_NEARLY_FULL or each.view not in full
+        ]
+        findings = [*warned, *check_cluster(seen), *trio.run(check_router_load, seen)]
         self.warnings = list(map(str, findings))
         self.loss = machine_loss(seen) if view.cluster else None
         self.orphaned = _without_launcher(view) if is_loopback(address.host) else ""
@@ -73,10 +81,10 @@ class ClusterStatus:
             self.troubles.append(lost)
         if not self.troubles and self.loss is not None and (risk := loss_trouble(seen, self.loss)):
             self.troubles.append(risk)  # beside another problem, it would only be that one's effect
+        self.troubles += full.values()  # not in HEALTH: a restart or a change may be the remedy
         if view.removed:
             self.troubles.insert(0, f"{address} was removed from its cluster: ask another member")
 
-        self.read_only = read_only_state(seen)
         self.progress = self._ask_for_lag(address) if self.read_only and not lost else None
 
     def _ask_for_lag(self, address: Address) -> FollowProgress | None:
