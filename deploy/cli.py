@@ -6,6 +6,7 @@ nothing is imported until the command is known.
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
@@ -116,6 +117,10 @@ def _process(name: str, words: list[str]) -> int:
     if not _check_kernel(name, words):
         return 1
 
+    if name == "node" and os.environ.get("GRAPEVINE_POD") == "memcached":
+        from deploy.kubernetes.memcached_pod import main as memcached_main
+
+        return memcached_main(words)
     if name == "node":
         from node.server import main as node_main
 

@@ -23,6 +23,12 @@ RULES: Final = CHART / "parameters.json"
 OLDEST: Final = "1.25.0"  # kustomize cannot detect the Kubernetes version, so target the oldest
 HEADER: Final = "# Generated from deploy/helm/grapevine by `python -m deploy.helm.export`.\n"
 
+# Each change of a generated ConfigMap restarts the pods, so the parameters that need none have their own.
+LIVE_CONFIG_MAP: Final = "grapevine-live"
+_LIVE: Final = (
+    f"config.include=/etc/grapevine/live/*.conf,extraVolumes[0].configMap.name={LIVE_CONFIG_MAP},"
+    "extraVolumes[0].name=live,extraVolumeMounts[0].name=live,extraVolumeMounts[0].mountPath=/etc/grapevine/live"
+)
 _BASE: Final = "gossip.existingSecret=grapevine-gossip,rbac.create=false,serviceAccount.create=false"
 _ACCESS: Final = "rbac.create=true,serviceAccount.create=true"
 # The values that make the chart equal to each directory, in addition to _BASE.
@@ -80,14 +86,22 @@ def render(*options: str, release: str = "grapevine", namespace: str = "default"
 @cache
 def documents(directory: str) -> dict[str, str]:
     """The chart's YAML documents for a key of VALUES, by KIND/NAME. Raises as `render`."""
-    text = _RELEASE_LINE.sub(
-        "", render("--no-hooks", f"--kube-version={OLDEST}", f"--set={_BASE},{VALUES[directory]}")
-    )
+    values = ",".join([_BASE, VALUES[directory], *([] if directory == "manage" else [_LIVE])])
+    text = _RELEASE_LINE.sub("", render("--no-hooks", f"--kube-version={OLDEST}", f"--set={values}"))
+    text = _with_plain_arguments(text)
     return {
         f"{found[1]}/{found[2]}": document.strip() + "\n"
         for document in text.split("---\n")
         if (found := re.search(r"kind: (\w+)\nmetadata:\n  name: (.+)", document))
     }
+
+
+def _with_plain_arguments(text: str) -> str:
+    """Puts the arguments of the chart's ConfigMap into the pods, where overlays patch them."""
+    text = text.replace("$(MEMORY_OPTION)", "--memory-percent=$(MEMORY_PERCENT)")
+    for argument in re.findall(r'SAVE_OPTION: "(.*)"', text):
+        text = text.replace("$(SAVE_OPTION)", argument)
+    return re.sub(r"(?m)^  \w+_OPTION: .*\n", "", text)
 
 
 def content(file: str) -> str:

@@ -10,6 +10,7 @@ import json
 import re
 from typing import Final
 
+from deploy.kubernetes.live_parameters import LIVE_IN_PODS
 from node.config.backup_parameters import WINDOW_MINUTES_MIN, DailyWindow, S3Prefix
 from node.config.config import MUST_EXCEED
 from node.config.message_parameters import EventClasses
@@ -159,7 +160,7 @@ def _accepts(kind: Kind, text: str) -> bool:
 
 
 def parameter_rules() -> str:
-    """The chart's parameters.json, with one line per parameter."""
+    """The chart's parameters.json, with one line per parameter. `live` has those that restart no pod."""
     rules = {name: rule_of(parameter.kind) for name, parameter in BY_ANY_NAME.items()}
     rules |= {name: {} for name in (*OUTDATED, "include", "user")}
     rules |= {name: {"refused": reason} for name, reason in DIRECTIVES.items()}
@@ -170,7 +171,10 @@ def parameter_rules() -> str:
     ]
     lines = ",\n".join(f"{json.dumps(name)}: {json.dumps(rule)}" for name, rule in sorted(rules.items()))
     about = json.dumps("Generated from node/config by `python -m deploy.helm.export`.")
-    return f'{{"about": {about},\n"pairs": {json.dumps(pairs)},\n"rules": {{\n{lines}\n}}}}\n'
+    live = json.dumps(sorted(name for name, each in BY_ANY_NAME.items() if each.name in LIVE_IN_PODS))
+    return (
+        f'{{"about": {about},\n"live": {live},\n"pairs": {json.dumps(pairs)},\n"rules": {{\n{lines}\n}}}}\n'
+    )
 
 
 def _with_default(name: str) -> dict[str, object]:

@@ -34,6 +34,8 @@ REASONS: Final = {
     "MaxmemoryChanged": "Normal",
     "MemoryLimitTooLow": "Warning",
     "DataDoesNotFit": "Warning",
+    "ParametersChanged": "Normal",
+    "ParameterRefused": "Warning",
     "Leaving": "Normal",
     "LeaveDelayed": "Warning",
     "StopDelayed": "Warning",

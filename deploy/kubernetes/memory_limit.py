@@ -25,38 +25,49 @@ POLL_S: Final = 1.0
 
 
 class MemoryLimit:
-    """The container's memory limit, of which keys and values may take `percent` (1 to 99).
+    """The container's memory limit. Raises as `share_of`.
 
-    Raises:
-        StartError: there is no limit, or too little would be left for the process itself.
+    Attributes:
+        percent: how much of it keys and values may take; None while maxmemory is a fixed amount.
     """
 
-    def __init__(self, percent: int, cgroup: Path = CGROUP) -> None:
+    def __init__(self, percent: int | None, cgroup: Path = CGROUP) -> None:
+        self.percent, self._cgroup = percent, cgroup
+        self._limit_bytes = container_limit_bytes(cgroup)
+        if percent is not None:
+            self.share_of(percent)
+
+    @property
+    def share_bytes(self) -> int:
+        """The value for maxmemory; 0 without a `percent`."""
+        return self._limit_bytes * (self.percent or 0) // 100
+
+    def share_of(self, percent: int) -> int:
+        """The value for maxmemory with this `percent`.
+
+        Raises:
+            StartError: there is no limit, or too little would be left for the process itself.
+        """
         if not 0 < percent < 100:
             raise StartError(f"--memory-percent {percent}: choose 1 to 99")
-        self._percent, self._cgroup = percent, cgroup
-        self._limit_bytes = container_limit_bytes(cgroup)
         if not self._limit_bytes:
             raise StartError(
                 f"--memory-percent {percent}: this container has no memory limit to take a share of: set"
                 " resources.limits.memory, or use --set maxmemory=BYTES instead"
             )
-        if shortage := self._shortage(self.share_bytes):
+
+        share_bytes = self._limit_bytes * percent // 100
+        if shortage := self._shortage(share_bytes):
             raise StartError(f"--memory-percent {percent}: {shortage}")
+        return share_bytes
 
-    @property
-    def share_bytes(self) -> int:
-        """The value for maxmemory."""
-        return self._limit_bytes * self._percent // 100
-
-    async def watch(
-        self, config: Config, record: Record, usage: Callable[[], tuple[int, int]], *, fixed: bool
-    ) -> None:
+    async def watch(self, config: Config, record: Record, usage: Callable[[], tuple[int, int]]) -> None:
         """Sets maxmemory as a restart would, whenever the limit changes. Runs until cancelled.
+
+        It only warns if a fixed amount does not fit.
 
         Args:
             usage: returns the bytes of the node's data, and the room for it.
-            fixed: the command line sets maxmemory, so only warn if it does not fit.
         """
         while True:
             await trio.sleep(POLL_S)
@@ -69,7 +80,7 @@ class MemoryLimit:
                 continue
             self._limit_bytes = limit_bytes
             data_bytes, _ = usage()
-            if not fixed and config.reconfigure("maxmemory", self.share_bytes):
+            if self.percent and config.reconfigure("maxmemory", self.share_bytes):
                 text = f"maxmemory is {self.share_bytes >> 20} MB of the new limit of {limit_bytes >> 20} MB"
                 log.info("%s", text)
                 record("MaxmemoryChanged", text)

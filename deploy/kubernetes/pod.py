@@ -7,11 +7,12 @@ router`, the process
     announces its name    to cluster clients once DNS has it; a new node joins only then (own_name.py)
     chooses its role      slots, or a primary to replicate (node/slots/first_role.py)
     sets maxmemory        to a share of the container's memory limit (memory_limit.py)
+    follows parameters    that its manifests change while it runs (live_parameters.py)
     saves snapshots       only if its volume has room for them (snapshot_room.py)
     protects its shard    if it is told to stop with the last copy (last_copy.py)
     holds back a step     that would evict data (fit.py)
-    waits for its turn    as a router, while the nodes restart (router_turn.py)
     removes lost routers  from the Services, as a router (lost_routers.py)
+    waits for its turn    as a router, while the nodes restart or no other one serves (router_turn.py)
     waits for nobody      when the whole cluster is being removed (removal.py)
     reports events        to Kubernetes (events.py)
 """
@@ -24,28 +25,34 @@ import os
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from client.inspection.cluster_checks import PENDING_FIELD
 from client.login import MEMBER_PASSWORD_FILE, MEMBER_USER, Login, log_in_as
 from client.topology import split_address
 from deploy.advice.room import NodeSize
 from deploy.kubernetes.events import Record, WrongKeyEvents, record_roles, recording_events
 from deploy.kubernetes.fit import find_shortage
 from deploy.kubernetes.last_copy import GRACE_S, GRACE_VARIABLE, LastCopy
+from deploy.kubernetes.live_node import NodePart
+from deploy.kubernetes.live_parameters import LiveParameters, PodPart, Wanted
 from deploy.kubernetes.lost_routers import LostRouters
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.node_zone import zone_of_node
 from deploy.kubernetes.own_name import announce_name, wait_to_join
 from deploy.kubernetes.peer_search import PeerSearch
+from deploy.kubernetes.pod_report import PodReport
 from deploy.kubernetes.pod_shape import PodShape, usage_of
 from deploy.kubernetes.removal import Removal
-from deploy.kubernetes.router_turn import CALM_S, NAMED_CALM_S, RouterTurn
+from deploy.kubernetes.router_turn import CALM_S, NAMED_CALM_S, STAGE_FIELD, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.kubernetes.snapshot_room import SnapshotRoom
+from deploy.kubernetes.stated_config import CONFIG_KEY, StatedConfig, mounted_directory, restated
 from deploy.kubernetes.stateful_set import StatefulSet
 from foundation.slots import SLOT_COUNT
 from gossip.machine import UNKNOWN_MACHINE
@@ -62,12 +69,12 @@ from node.config.config import Config, ConfigError, StartError
 from node.config.config_file import read_password_file
 from node.engine.data.database_layout import NONE
 from node.engine.memory.alloc import keep_pages
-from node.engine.reports.kept import Part
 from node.engine.requests.reply import CommandError
 from node.halting import hold_during_halts
 from node.lifecycle.daemon import log_to_stderr, settled
 from node.lifecycle.log_format import set_log_format
 from node.lifecycle.signals import run_to_end
+from node.monitoring.readiness import why_not_ready
 from node.server import Node, serve
 from node.slots.first_role import Assignment, part_of
 from node.slots.shape_planner import due
@@ -77,6 +84,21 @@ from router.server import build_parser as router_parser
 log = logging.getLogger("grapevine.pod")
 
 SETTLED_MS: Final = 500  # a node takes a role once the topology has been stable for this long
+
+
+@dataclass(frozen=True, slots=True)
+class _Start:
+    """How the process has started.
+
+    Attributes:
+        given: its configuration, without what the pod adds.
+        memory: None for a router.
+    """
+
+    argv: Sequence[str]
+    given: Config
+    memory: MemoryLimit | None
+    report: PodReport
 
 
 def parser() -> argparse.ArgumentParser:
@@ -149,10 +171,11 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
         has_names = _clients_use_names(given, options, nodes[0], has_tls=bool(tls))
         options.set = [*tls, *([f"{PREFERRED}=hostname"] if tls or has_names else []), *options.set]
 
-        is_node, fixed = options.kind == "node", "maxmemory" in given.on_command_line
-        percent = options.memory_percent
-        memory = MemoryLimit(percent) if is_node and percent is not None else None
-        process = _make_node(options, memory) if is_node else _make_router(options, start_console)
+        is_node = options.kind == "node"
+        percent = None if "maxmemory" in given.given else options.memory_percent
+        memory = MemoryLimit(percent) if is_node else None
+        process = _make_node(options, memory) if memory else _make_router(options, start_console)
+        start = _Start(argv, given, memory, PodReport(process, socket.gethostname()))
         process.searches = True
 
         with settled(process.config):
@@ -164,8 +187,7 @@ def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
                 process,
                 nodes,
                 shape,
-                memory,
-                fixed,
+                start,
                 has_names,
                 mendable=(ConfigError, StartError, StateError, OSError),
             )
@@ -259,10 +281,10 @@ def _check_keys(config: Config) -> None:
         )
 
 
-def _make_node(options: argparse.Namespace, memory: MemoryLimit | None) -> Node:
+def _make_node(options: argparse.Namespace, memory: MemoryLimit) -> Node:
     mode = "cluster-enabled" if options.cluster_mode == "enabled" else "replication-group"
     given = [f"port={options.port}", f"dir={options.dir}", f"{mode}=yes"]
-    if memory is not None:
+    if memory.percent:
         given.append(f"maxmemory={memory.share_bytes}")
     config = Config.load(options.config, [*given, *options.set])
     _check_keys(config)
@@ -277,10 +299,7 @@ def _make_router(options: argparse.Namespace, start_console: StartConsole | None
         words += ["--config", str(options.config)]
     for setting in options.set:
         words += ["--set", setting]
-    router = make_router(router_parser().parse_args(words), start_console)
-    usual = router.info_sections["server"].sources
-    router.info_sections["server"] = Part(*usual, lambda: [("grapevine_pod", 1)])  # so tools name the chart
-    return router
+    return make_router(router_parser().parse_args(words), start_console)
 
 
 def _read(path: Path) -> str:
@@ -302,8 +321,7 @@ async def _live(
     process: Node | Router,
     nodes: tuple[str, int],
     shape: Shape,
-    memory: MemoryLimit | None,
-    fixed: bool,
+    start: _Start,
     has_names: bool,
 ) -> None:
     hold_during_halts()
@@ -313,12 +331,11 @@ async def _live(
         recording_events(account, socket.gethostname(), os.environ.get("POD_UID", "")) as record,
         trio.open_nursery() as nursery,
     ):
-        nursery.start_soon(_find_part, process, nodes, shape, has_names, account, record)
+        nursery.start_soon(_find_part, process, nodes, shape, start, room, has_names, account, record)
         if room is not None:
             nursery.start_soon(room.run, record)
-        if memory is not None and isinstance(process, Node):
-            usage = partial(usage_of, process)
-            nursery.start_soon(partial(memory.watch, process.config, record, usage, fixed=fixed))
+        if start.memory is not None and isinstance(process, Node):
+            nursery.start_soon(start.memory.watch, process.config, record, partial(usage_of, process))
         if isinstance(process, Node):
             await serve(process)
         else:
@@ -331,6 +348,8 @@ async def _find_part(
     process: Node | Router,
     nodes: tuple[str, int],
     shape: Shape,
+    start: _Start,
+    room: SnapshotRoom | None,
     has_names: bool,
     account: ServiceAccount | None,
     record: Record,
@@ -342,6 +361,8 @@ async def _find_part(
         nursery.start_soon(PeerSearch(service, nodes, shape.nodes, record).run)
         assert process.cluster is not None
         service.on_wrong_key = WrongKeyEvents(process.cluster.health, record).note
+        name = nodes[0].partition(".")[0]  # of the nodes' StatefulSet, and of the chart's ConfigMap
+        follow = partial(_follow_manifests, process, start, account, name, record)
 
         if isinstance(process, Node):
             nursery.start_soon(record_roles, service, record)
@@ -352,6 +373,9 @@ async def _find_part(
             process.before_end = partial(_before_end, pod_shape, last_copy, removal)
             process.before_last_save = partial(_before_last_save, pod_shape, last_copy)
 
+            assert start.memory is not None
+            assert room is not None
+            nursery.start_soon(follow, NodePart(process, start.memory, room, pod_shape.stateful_set))
             nursery.start_soon(removal.find_service)
             nursery.start_soon(last_copy.run)
             nursery.start_soon(pod_shape.run)
@@ -363,9 +387,40 @@ async def _find_part(
                 nursery.start_soon(LostRouters(service, account, socket.gethostname(), record).run)
 
             calm_s = NAMED_CALM_S if has_names else CALM_S
-            turn = RouterTurn(service, StatefulSet(account, nodes[0].partition(".")[0]), _grace_s(), calm_s)
-            process.before_drain = partial(_wait_for_turn, turn, account)
-            await turn.run()
+            nursery.start_soon(follow, PodPart())
+            await _take_turn(process, StatefulSet(account, name), account, calm_s, start.report)
+
+
+async def _follow_manifests(
+    process: Node | Router,
+    start: _Start,
+    account: ServiceAccount | None,
+    config_map: str,
+    record: Record,
+    part: PodPart,
+) -> None:
+    config, service, settings = process.config, process.service, process.settings
+    if (directory := mounted_directory(config)) is None:
+        return
+    assert service is not None
+    assert settings is not None
+    config.file = directory / CONFIG_KEY  # for GRAPEVINE CONFIG RELOAD: the other one never changes
+    stated = StatedConfig(account, config_map, directory)
+
+    async def read() -> Wanted | None:
+        data = await stated.read()
+        if data is None or CONFIG_KEY not in data:
+            return None
+        options = parser().parse_args(restated(start.argv, os.environ, data))
+        wanted = Config.load(config.file, options.set, lines=data[CONFIG_KEY].split("\n"))
+        return Wanted.of(wanted, options.memory_percent, allows_eviction=data.get("ALLOW_EVICTION") == "yes")
+
+    started = Wanted.of(start.given, start.memory.percent if start.memory else None)
+    own = config.on_command_line - start.given.on_command_line - {"maxmemory"}
+    applied = settings.applied  # its `decided` is replaced at each decision
+    live = LiveParameters(config, started, own, lambda: applied.decided.values(), part, record)  # noqa: PLW0108
+    start.report.fields[PENDING_FIELD] = lambda: ",".join(sorted(live.pending))
+    await live.run(read, lambda: len(service.topology.members))
 
 
 async def _find_shortage(config: Config, nodes: tuple[str, int], shards: int, size: NodeSize) -> str:
@@ -393,19 +448,26 @@ async def _before_last_save(pod_shape: PodShape, last_copy: LastCopy) -> None:
         await last_copy.request_snapshot()
 
 
-async def _is_scaled_away(account: ServiceAccount | None) -> bool:
+def _own_place(account: ServiceAccount | None) -> tuple[StatefulSet, int]:
+    """This pod's StatefulSet, and its number there."""
     name, _, number = socket.gethostname().rpartition("-")
-    return number.isdecimal() and await StatefulSet(account, name).has_dropped(int(number))
+    return (StatefulSet(account, name), int(number)) if number.isdecimal() else (StatefulSet(None, ""), 0)
 
 
-async def _wait_for_turn(turn: RouterTurn, account: ServiceAccount | None) -> None:
-    if not await _is_scaled_away(account):
-        await turn.wait()
+async def _take_turn(
+    router: Router, nodes: StatefulSet, account: ServiceAccount | None, calm_s: float, report: PodReport
+) -> None:
+    routers, number = _own_place(account)
+    turn = RouterTurn(router.service, nodes, routers, _grace_s(), calm_s, lambda: not why_not_ready(router))
+    router.before_drain = partial(turn.wait, number)
+    report.fields[STAGE_FIELD] = lambda: turn.stage.value
+    await turn.run()
 
 
 async def _leave_if_scaled_away(service: Service, account: ServiceAccount | None) -> None:
     """A router that will not come back says so. Else it would be reported as down for an hour."""
-    if await _is_scaled_away(account):
+    routers, number = _own_place(account)
+    if await routers.has_dropped(number):
         log.info("this pod is being removed: it leaves the cluster")
         await service.leave()
 

@@ -60,6 +60,11 @@ class SnapshotRoom:
             self._is_reported = keeps_nothing
             await trio.sleep(POLL_INTERVAL_S)
 
+    def follow_owner(self, *, has_rules: bool) -> None:
+        """Call it after the configuration's `save` has changed. `has_rules`: it has such a line."""
+        self._is_owners, self._has_room = has_rules, True
+        self._decide(self._room_bytes())
+
     @property
     def _has_log(self) -> bool:
         return self._config.flag("appendonly")

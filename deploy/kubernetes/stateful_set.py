@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 from typing import Any, Final
 
 import trio
@@ -69,6 +70,11 @@ class StatefulSet:
         self._last_problem = ""
         counts_pods = data.get("SCALE_BY_POD_COUNT") == "yes"
         return Stated(pods, shape, counts_pods, self._smaller_size(pod, data), allows_eviction)
+
+    def note_maxmemory(self, memory_bytes: int) -> None:
+        """The running node has got another maxmemory. A new pod's size is compared with that."""
+        if self._first_size is not None:
+            self._first_size = replace(self._first_size, memory_bytes=memory_bytes)
 
     def _smaller_size(self, pod: dict[str, Any], settings: dict[str, str]) -> NodeSize | None:
         size = size_of(next(each for each in pod["containers"] if each["name"] == "node"), settings)

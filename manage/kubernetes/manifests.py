@@ -66,6 +66,7 @@ def objects_of(
     with as_file(files("deploy") / "kubernetes") as root:
         found = build(root / _kind_of(plan, config))
     _without_databases(found)
+    _without_live_parameters(found)
     by_name = {(each["kind"], each["metadata"]["name"]): each for each in found}
     settings = by_name["ConfigMap", NAME]["data"]
     settings |= {"SHARDS": str(plan.shards), "REPLICAS": str(plan.replicas)}
@@ -120,6 +121,17 @@ def _without_databases(found: list[Object]) -> None:
             container["args"] = [
                 each for each in container["args"] if not each.startswith(_DATABASE_DEFAULTS)
             ]
+
+
+def _without_live_parameters(found: list[Object]) -> None:
+    """Keeps running pods from following their ConfigMap: the manager decides when a parameter changes."""
+    found[:] = [each for each in found if each["metadata"]["name"] != f"{NAME}-live"]
+    for pod in (each["spec"]["template"]["spec"] for each in found if each["kind"] == "StatefulSet"):
+        pod["volumes"] = [each for each in pod["volumes"] if each["name"] != "live"]
+        (container,) = pod["containers"]
+        container["volumeMounts"] = [
+            each for each in container["volumeMounts"] if not each["mountPath"].endswith(("/live", "/stated"))
+        ]
 
 
 def _admit(pod: Object, cluster: Kubernetes) -> None:

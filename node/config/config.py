@@ -496,7 +496,11 @@ class Config:
             SetError: as `set_many`.
         """
         own, given = self._own_values(names)
+        self.take(own, settings)
+        self.given |= given
 
+    def take(self, own: Mapping[str, Value], settings: Mapping[str, str]) -> None:
+        """Like `reload`, for the values of another configuration, by the parameters' main names."""
         values = {name: HeldValue(value, "file") for name, value in own.items() if name not in settings}
         for name in own.keys() & settings.keys():
             with _refusing(name):
@@ -506,7 +510,6 @@ class Config:
 
         self.hold(values)
         self._in_file |= {name: value for name, value in own.items() if name in settings}
-        self.given |= given
 
     def changed(self, names: Iterable[str], settings: Mapping[str, str]) -> list[str]:
         """Those of these parameters that have neither their file's value nor a setting. See `reload`."""

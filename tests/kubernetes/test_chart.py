@@ -20,7 +20,17 @@ import yaml
 from client.ports import free_ports
 from deploy.drop_in.preset import PRESET
 from deploy.helm import make_keys
-from deploy.helm.export import CHART, FILES, MANIFESTS, VALUES, HelmError, content, documents, render
+from deploy.helm.export import (
+    CHART,
+    FILES,
+    LIVE_CONFIG_MAP,
+    MANIFESTS,
+    VALUES,
+    HelmError,
+    content,
+    documents,
+    render,
+)
 from deploy.spec.settings import SharedSettings
 from manage.kubernetes.kustomization import Object, build
 from node.config.config import Config
@@ -73,7 +83,8 @@ def test_drop_in_is_the_preset_of_up() -> None:
         pods = [
             each["spec"]["template"]["spec"] for each in objects.values() if each["kind"] == "StatefulSet"
         ]
-        arguments = [word.removeprefix("--set=") for pod in pods for word in pod["containers"][0]["args"]]
+        words = [word for pod in pods for word in pod["containers"][0]["args"]]
+        arguments = [data.get(word[2:-1], word).removeprefix("--set=") for word in words]
         return SharedSettings([*Config.load(None, piped=data["grapevine.conf"]).shared(), *arguments]).values
 
     assert (PRESET | {"router-proxy-port": "6378"}).items() <= settings("dropIn=true").items()
@@ -122,6 +133,7 @@ def test_kustomize_and_helm_users_get_the_same_objects(directory: str, tmp_path:
     if settings := from_chart.get("ConfigMap/grapevine"):
         settings["metadata"] = {"name": "grapevine"}  # as configMapGenerator writes it
     from_overlay = by_name(build(tmp_path / directory))
+    from_overlay.pop(f"ConfigMap/{LIVE_CONFIG_MAP}", None)  # the chart needs no second one
     assert from_overlay == from_chart
 
 
@@ -188,12 +200,30 @@ def test_a_node_understands_parameters_of_every_yaml_type(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("change", "restarts"), [("shards=5", False), ("replicasPerShard=0", False), ("config.timeout=9", True)]
+    ("installed", "change", "restarts"),
+    [
+        ("shards=3", "shards=5,replicasPerShard=0", False),
+        ("shards=3", "config.timeout=9,config.slave-priority=1,backups.target=s3://a-bucket", False),
+        ("shards=3", "maxmemory=100mb,allowEviction=true", False),
+        ("rbac.create=false", "memoryPercent=50", False),
+        ("dropIn=true", "persistence.save=10 1", False),
+        ("shards=3", "config.lease-ms=2000", True),
+        ("shards=3", "config.user=app on nopass", True),
+        ("shards=3", "config.cluster-preferred-endpoint-type=ip", True),
+        ("shards=3", "namespaces.jobs.db=1", True),
+        ("architecture=memcached", "config.timeout=9,maxmemory=100mb,shards=5", False),
+    ],
 )
-def test_pods_restart_only_for_settings_that_they_read_at_start(change: str, restarts: bool) -> None:
+def test_pods_restart_only_for_settings_that_they_read_at_start(
+    installed: str, change: str, restarts: bool
+) -> None:
     before, after = (
-        each["StatefulSet/a-grapevine"]["spec"]["template"]
-        for each in (rendered(), rendered(f"--set={change}"))
+        [
+            each["spec"]["template"]
+            for each in rendered(f"--set={values}").values()
+            if each["kind"] == "StatefulSet"
+        ]
+        for values in (installed, f"{installed},{change}")
     )
     assert (before != after) == restarts
 
@@ -379,10 +409,12 @@ def test_a_new_release_gives_its_members_a_password_of_their_own() -> None:
     assert keys["member-password"] != keys["gossip.keys"]
 
 
-@pytest.mark.parametrize("name", ["gossip", "auth"])
-def test_the_passwords_that_volumes_remember_outlive_an_uninstallation(name: str) -> None:
-    secret = rendered(KEYS_FROM_TEMPLATES, "--set=auth.enabled=true")[f"Secret/a-grapevine-{name}"]
-    assert secret["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+@pytest.mark.parametrize("name", ["gossip", "auth", "tls"])
+def test_what_volumes_and_clients_remember_outlives_an_uninstallation(name: str) -> None:
+    objects = rendered(KEYS_FROM_TEMPLATES, "--set=auth.enabled=true,tls.enabled=true")
+    assert (
+        objects[f"Secret/a-grapevine-{name}"]["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+    )
 
 
 @pytest.mark.extended

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from client.ports import free_ports
 from deploy.helm.export import CHART
 from tests.kubernetes.images import RELEASED, RELEASED_TAG, ROOT
 from tests.kubernetes.local_cluster import Door
@@ -23,7 +24,7 @@ from tests.kubernetes.namespace import Namespace
 from tests.kubernetes.pods import enter, run
 from tests.kubernetes.shape import CLIENT, has_shape
 from tests.kubernetes.worker import HUB
-from tests.machines.recipes import PAGES, blocks, commands
+from tests.machines.recipes import PAGES, blocks, commands, listing
 from tests.support.s3_store import KEY, SECRET, needs_store, seaweedfs
 from tests.support.waiting import wait_until
 
@@ -264,6 +265,49 @@ def test_more_memory_and_larger_volumes(kubeconfig: Path, tmp_path: Path, storag
         )
         assert reader.kubectl(*sizes) == "4Gi 4Gi"
         assert str(1536 << 20) in reader.client(*PLAIN, "config", "get", "maxmemory")
+
+
+THROUGH_FORWARDING = "import os, redis; print(redis.from_url('rediss://localhost:{}', password=os.environ['REDISCLI_AUTH'], ssl_ca_certs='ca.crt').echo('library'))"  # noqa: E501
+
+
+@pytest.mark.parametrize("tool", ["helm", "template"])
+def test_an_application_connects_also_after_a_reinstall(kubeconfig: Path, tmp_path: Path, tool: str) -> None:
+    (pod,) = re.findall(
+        r"## An application .*?\n.*?```yaml\n(.*?)```", (PAGES / "kubernetes.md").read_text(), re.DOTALL
+    )
+    (tmp_path / "app.yaml").write_text(pod)
+    (apply,) = commands("kubernetes", "Argo CD and `helm template`")
+    install, uninstall = {
+        "helm": ("helm install cache deploy/helm/grapevine -f values.yaml", "helm uninstall cache --wait"),
+        "template": (apply, apply.replace("kubectl apply", "kubectl delete --ignore-not-found")),
+    }[tool]
+
+    with closing(Reader(kubeconfig, tmp_path)) as reader:
+        reader.adds_values("shards: 1\nreplicasPerShard: 0\nminReadySeconds: 1\nauth: {enabled: true}")
+        reader.adds_values("tls: {enabled: true, extraDnsNames: [localhost]}")
+        reader.types(install)
+        reader.wait_ready()
+        assert reader.types(*commands("kubernetes", "An application with a password and TLS")).endswith(
+            "OK\n"
+        )
+        ca, password = reader.secret("tls", "ca.crt"), reader.secret("auth", "password")
+
+        reader.types(uninstall)
+        wait_until(lambda: not reader.pods(), within_s=120, describe=reader.troubles)
+        reader.types(install)
+        reader.wait_ready()
+
+        # The client's pod has no such mount, and uses what it got before the reinstall.
+        (tmp_path / "connect.py").write_text(listing("kubernetes", "python").replace("/etc/cache", "/tmp"))
+        reader.in_python_container("sh", "-c", "cat >/tmp/ca.crt", text=ca)
+        program = ("env", f"REDISCLI_AUTH={password}", "python", reader.copy_program(tmp_path / "connect.py"))
+        assert reader.kubectl("exec", "client", "-c", "python", "--", *program) == "b'hello' b'hello'\n"
+
+        (port,) = free_ports(1)
+        own = commands("kubernetes", "From your own machine", {"16378": port})
+        library = f'{sys.executable} -c "{THROUGH_FORWARDING.format(port)}"'
+        said = reader.types("trap 'kill $!' EXIT", *own, library)
+        assert {"hello", "b'library'"} <= set(said.splitlines())
 
 
 BALANCER, OUTSIDER = "198.51.100.1", "192.0.2.7"

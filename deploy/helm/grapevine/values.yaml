@@ -34,7 +34,7 @@ commonLabels: {} # for all objects and pods; volume claims have persistence.labe
 commonAnnotations: {} # for all objects
 
 # Parameters of nodes and routers (docs/reference/parameters.md), such as `maxmemory-policy: allkeys-lfu`.
-# A list gives one line per item. A change restarts the pods one at a time.
+# A list gives one line per item. Running pods take most changes; the others restart them one at a time.
 # The chart refuses unknown parameters and invalid values. Quote a value as in redis.conf if it has a quote or " #".
 config: {}
 

@@ -16,6 +16,10 @@ configMapGenerator:
       - MEMORY_PERCENT=75 # of a node's memory limit for keys and values; the rest is for the process and its buffers
     files:
       - grapevine.conf
+  - name: grapevine-live
+    options: {disableNameSuffixHash: true} # so that a change restarts no pod
+    files:
+      - live.conf
 images:
   - name: grapevine
     newTag: 0.14.0

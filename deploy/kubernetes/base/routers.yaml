@@ -149,6 +149,9 @@ spec:
             - {name: state, mountPath: /data}
             - {name: config, mountPath: /etc/grapevine/grapevine.conf, subPath: grapevine.conf, readOnly: true}
             - {name: keys, mountPath: /etc/grapevine/keys, readOnly: true}
+            - {name: config, mountPath: /etc/grapevine/stated, readOnly: true} # Kubernetes updates no subPath
+            - mountPath: /etc/grapevine/live
+              name: live
       volumes:
         - name: config
           configMap: {name: grapevine}
@@ -157,6 +160,9 @@ spec:
             secretName: grapevine-gossip
             defaultMode: 0440
             optional: true # if it is missing, the pod logs how to create it
+        - configMap:
+            name: grapevine-live
+          name: live
   volumeClaimTemplates: # the member's identity and votes, and a node's snapshots
     - metadata:
         name: state

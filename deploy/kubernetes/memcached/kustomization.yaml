@@ -10,6 +10,7 @@ configMapGenerator:
     literals:
       - SHARDS=3
       - MAXMEMORY=700mb
+      - GRAPEVINE_POD=memcached # lets the nodes follow live.conf
       - MEMCACHED_NODES=grapevine-0.grapevine:11211 grapevine-1.grapevine:11211 grapevine-2.grapevine:11211
 replicas:
   - name: grapevine

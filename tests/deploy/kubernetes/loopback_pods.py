@@ -19,7 +19,7 @@ class LoopbackPods:
     def __init__(self, directory, replicas, *settings):
         self.directory, self.replicas, self.settings = directory, replicas, settings
         self.port, self.http_port = free_ports(2)
-        self.processes, self.variables = {}, {}
+        self.processes, self.variables, self.arguments = {}, {}, []
 
     def __enter__(self):
         return self
@@ -35,7 +35,7 @@ class LoopbackPods:
         words = [kind, f"--port={self.port}", f"--nodes=pods:{self.port}", "--shards=1"]
         words += [f"--replicas={self.replicas}", f"--dir={self.directory / str(number)}"]
         settings = (f"bind={self.host(number)}", f"http-port={self.http_port}", *self.settings)
-        words += [f"--set={each}" for each in settings]
+        words += [f"--set={each}" for each in settings] + self.arguments
         variables = {name: value for name, value in os.environ.items() if not name.startswith("KUBERNETES_")}
         variables |= self.variables
         variables["TERMINATION_GRACE_SECONDS"] = str(grace_s)

@@ -9,6 +9,7 @@ import trio
 
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.pod import _make_router, main, parser
+from deploy.kubernetes.pod_report import PodReport
 from node.config.config import Config, StartError
 from node.monitoring.info import render
 from tests.cluster.local import grapevine
@@ -84,14 +85,12 @@ def test_invalid_pod_options_give_a_one_line_error(
 )
 async def test_maxmemory_follows_a_resize(tmp_path, autojump_clock, limit, fixed, maxmemory_mb, reasons):
     (tmp_path / "memory.max").write_text(str(1024 * MB))
-    memory, config, found = MemoryLimit(75, tmp_path), Config.load(None, ["maxmemory=500mb"]), []
+    memory = MemoryLimit(None if fixed else 75, tmp_path)
+    config, found = Config.load(None, ["maxmemory=500mb"]), []
     (tmp_path / "memory.max").write_text(str(limit))
     with trio.move_on_after(5):
         await memory.watch(
-            config,
-            lambda reason, _: found.append(reason),
-            lambda: (100 * MB, config.integer("maxmemory")),
-            fixed=fixed,
+            config, lambda reason, _: found.append(reason), lambda: (100 * MB, config.integer("maxmemory"))
         )
     assert (config.integer("maxmemory"), found) == (maxmemory_mb * MB, reasons.split())
 
@@ -108,4 +107,5 @@ def test_an_empty_password_is_reported(tmp_path: Path, exists: bool) -> None:
 
 def test_the_router_of_a_pod_tells_the_tools_so(tmp_path: Path) -> None:
     router = _make_router(parser().parse_args(["router", "--port", "6379", "--dir", str(tmp_path)]), None)
-    assert "\r\ngrapevine_pod:1\r\n" in render(router, ["server"])
+    PodReport(router, "cache-router-1")
+    assert "\r\ngrapevine_pod:1\r\ngrapevine_pod_name:cache-router-1\r\n" in render(router, ["server"])

@@ -166,11 +166,21 @@ TERMINATION_GRACE_SECONDS: {{ int $layout.graceSeconds | quote }}
 {{- if or .Values.maxmemory $layout.memcached }}
 MAXMEMORY: {{ .Values.maxmemory | default (div (mul (include "grapevine.limitBytes" .) .Values.memoryPercent) 100) | quote }}
 {{- end }}
-{{- if $layout.memcached }}
+{{- if not $layout.memcached }}
+{{- /* Whole arguments of the nodes. Here they can change without a change of the pods. */}}
+MEMORY_OPTION: {{ empty .Values.maxmemory | ternary (print "--memory-percent=" .Values.memoryPercent) (print "--set=maxmemory=" .Values.maxmemory) | quote }}
+{{- if $layout.onDisk }}
+SAVE_OPTION: {{ print "--set=save=" $layout.save | quote }}
+{{- end }}
+{{- if .Values.allowEviction }}{{/* also for pods that may not read their StatefulSet's annotation */}}
+ALLOW_EVICTION: "yes"
+{{- end }}
+{{- else }}
+GRAPEVINE_POD: memcached
 MEMCACHED_NODES: {{- range until (int $layout.nodes) }} {{ $name }}-{{ . }}.{{ $name }}:11211{{ end }}
 {{- end }}
 grapevine.conf: |
-  # Parameters of all nodes and routers (docs/reference/parameters.md). A change restarts the pods one by one.
+  # Parameters of all nodes and routers (docs/reference/parameters.md).
   bind * -::*
   # Members and clients are other pods. The NetworkPolicy decides who gets in.
   protected-mode no
@@ -183,4 +193,18 @@ grapevine.conf: |
   {{ $parameter }} {{ . }}
   {{- end }}
   {{- end }}
+{{- end }}
+
+{{/* The part of the ConfigMap's data that only a new pod takes, as JSON. Running pods follow the rest (deploy/kubernetes/live_parameters.py). */}}
+{{- define "grapevine.startSettings" -}}
+{{- $layout := include "grapevine.layout" . | fromYaml }}
+{{- /* Members follow a new shard count without a restart, and any shape if they may read the ConfigMap. */}}
+{{- $data := omit (include "grapevine.settings" . | fromYaml) "SHARDS" "SCALE_BY_POD_COUNT" ($layout.hasRole | ternary "REPLICAS" "") }}
+{{- $data = omit $data "MEMORY_PERCENT" "MAXMEMORY" "MEMORY_OPTION" "SAVE_OPTION" "ALLOW_EVICTION" "MEMCACHED_NODES" }}
+{{- $live := (.Files.Get "parameters.json" | fromJson).live }}
+{{- $lines := list }}
+{{- range get $data "grapevine.conf" | splitList "\n" }}
+{{- if not (or (hasPrefix "#" .) (has (regexFind `^\S*` .) $live)) }}{{ $lines = append $lines . }}{{ end }}
+{{- end }}
+{{- set $data "grapevine.conf" $lines | toJson }}
 {{- end }}

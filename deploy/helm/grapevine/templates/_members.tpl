@@ -10,8 +10,7 @@ storage, minReadySeconds and annotations. Users' kustomize patches address list 
 {{- $router := eq .component "router" }}
 {{- $port := $router | ternary 6379 7000 }}
 {{- $tier := $router | ternary dict ($values.tiering | default dict) }}
-{{- /* Members follow a new shard count without a restart, and any shape if they may read the ConfigMap. */}}
-{{- $readAtStart := list (omit (include "grapevine.settings" $root | fromYaml) "SHARDS" "SCALE_BY_POD_COUNT" ($layout.hasRole | ternary "REPLICAS" "")) $values.auth.password }}
+{{- $readAtStart := list (include "grapevine.startSettings" $root | fromJson) $values.auth.password }}
 {{- $claim := list $root "state" ($router | ternary $values.router.storageClass nil) .storage }}
 {{- $annotations := merge (include "grapevine.claimRecord" $claim | fromYaml) (.annotations | default dict) -}}
 apiVersion: apps/v1
@@ -83,7 +82,7 @@ spec:
             - --replicas=$(REPLICAS)
             - --cluster-mode=$(CLUSTER_MODE)
             {{- if not $router }}
-            - {{ empty $values.maxmemory | ternary "--memory-percent=$(MEMORY_PERCENT)" "--set=maxmemory=$(MAXMEMORY)" }}
+            - $(MEMORY_OPTION)
             {{- end }}
             - --password-file=/etc/grapevine/keys/password
             - --tls-dir=/etc/grapevine/keys
@@ -102,7 +101,7 @@ spec:
             - --set=router-mode=proxy
             {{- end }}
             {{- else if $layout.onDisk }}
-            - --set=save={{ $layout.save }}
+            - $(SAVE_OPTION)
             {{- end }}
             {{- if $tier.size }}
             {{- include "grapevine.tieringArguments" $tier.size | nindent 12 }}
@@ -172,6 +171,7 @@ spec:
             - {name: state, mountPath: /data}
             - {name: config, mountPath: /etc/grapevine/grapevine.conf, subPath: grapevine.conf, readOnly: true}
             - {name: keys, mountPath: /etc/grapevine/keys, readOnly: true}
+            - {name: config, mountPath: /etc/grapevine/stated, readOnly: true} # Kubernetes updates no subPath
             {{- with $values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

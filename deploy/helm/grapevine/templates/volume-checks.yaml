@@ -4,7 +4,7 @@
 {{- $space := .Release.Namespace }}
 {{- $size := include "grapevine.volumeSize" . }}
 {{- $nodes := include "grapevine.installedNodes" . | fromJson }}
-{{- $wasOnDisk := and $nodes ((first $nodes.spec.template.spec.containers).args | join " " | contains "--set=save=") }}
+{{- $wasOnDisk := and $nodes ((first $nodes.spec.template.spec.containers).args | join " " | regexMatch "--set=save=|SAVE_OPTION") }}
 
 {{- /* First of all, because forgotten values also change the volumes, and nobody should delete a StatefulSet for that. */}}
 {{- if $nodes }}

@@ -1,0 +1,73 @@
+"""Reads what the manifests state for a running pod: the data of its ConfigMap.
+
+The API has a change at once. The kubelet takes up to a minute and a half to write it into the pod's files, so
+those serve only a pod that may not ask.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from deploy.kubernetes.retry import ApiError
+from deploy.kubernetes.service_account import ServiceAccount
+from node.config.config import Config
+
+log = logging.getLogger("grapevine.pod")
+
+CONFIG_KEY: Final = "grapevine.conf"
+STATED: Final = "stated"  # beside the configuration file, the directory with the whole ConfigMap
+# The keys that go into a node's arguments, with what comes before them there. A later one wins.
+IN_ARGUMENTS: Final = {
+    "MEMCACHED_NODES": "--set=memcached-nodes=",
+    "MAXMEMORY": "--set=maxmemory=",
+    "MEMORY_OPTION": "",
+    "SAVE_OPTION": "",
+}
+REQUEST_S: Final = 2.0
+DENIED_PAUSE_S: Final = 300.0
+
+
+class StatedConfig:
+    """The ConfigMap `name`, which is also mounted as `directory`. `account`: None if the pod has none."""
+
+    def __init__(self, account: ServiceAccount | None, name: str, directory: Path) -> None:
+        self._account, self._name, self._directory = account, name, directory
+        self._denied_s = -math.inf
+
+    async def read(self) -> dict[str, str] | None:
+        """None if it cannot be read just now. The files are no substitute then, because they may be older."""
+        try:
+            if self._account is not None and trio.current_time() >= self._denied_s + DENIED_PAUSE_S:
+                path = f"/api/v1/namespaces/{self._account.namespace}/configmaps/{self._name}"
+                return dict((await self._account.get(path, REQUEST_S))["data"])
+            return await trio.to_thread.run_sync(self._read_files)
+        except (ApiError, OSError) as error:
+            log.debug("cannot read the ConfigMap: %s", error)
+            if isinstance(error, ApiError) and error.final:  # with kustomize, it has another name
+                self._denied_s = trio.current_time()
+            return None
+
+    def _read_files(self) -> dict[str, str]:
+        return {each.name: each.read_text() for each in self._directory.iterdir() if each.is_file()}
+
+
+def mounted_directory(config: Config) -> Path | None:
+    """The directory with the whole ConfigMap; None if the pod has none, as one of the manager."""
+    directory = config.file and config.file.with_name(STATED)
+    return directory if directory and directory.exists() else None
+
+
+def restated(arguments: Sequence[str], before: Mapping[str, str], now: Mapping[str, str]) -> list[str]:
+    """The arguments that a pod would get now. `before` has the variables from which it got its own."""
+    replaced = {
+        start + before[key]: start + now[key]
+        for key, start in IN_ARGUMENTS.items()
+        if key in before and key in now
+    }
+    return [replaced.get(each, each) for each in arguments]

@@ -1,0 +1,173 @@
+"""A running pod follows the parameters of its manifests."""
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from deploy.kubernetes.live_node import NodePart
+from deploy.kubernetes.live_parameters import RETRY_S, LiveParameters, PodPart, Wanted
+from deploy.kubernetes.memory_limit import MemoryLimit
+from deploy.kubernetes.retry import ApiError
+from deploy.kubernetes.snapshot_room import SnapshotRoom
+from deploy.kubernetes.stated_config import StatedConfig
+from deploy.kubernetes.stateful_set import StatefulSet
+from node.config.config import Config
+from node.config.persistence_parameters import DEFAULT_SAVE_RULES
+from node.server import Node
+from tests.cluster.local import grapevine
+from tests.deploy.kubernetes.loopback_pods import LoopbackPods
+
+MB = 1 << 20
+
+
+def wanted(*lines, percent=None):
+    return Wanted.of(Config.load(None, lines=lines), percent)
+
+
+class Pod:
+    """A real node's configuration and checks. The node does not run."""
+
+    def __init__(self, directory, *lines, percent=None, own=()):
+        (directory / "memory.max").write_text(str(1024 * MB))
+        self.memory, self.settings, self.events = MemoryLimit(percent, directory), {}, []
+        share = [f"maxmemory={self.memory.share_bytes}"] if percent else []
+        self.config = Config.load(None, [f"dir={directory}", *share], lines=lines)
+        part = NodePart(Node(self.config), self.memory, SnapshotRoom(self.config), StatefulSet(None, "cache"))
+
+        started = wanted(*lines, percent=percent)
+        self.live = LiveParameters(self.config, started, own, lambda: self.settings, part, self._record)
+
+    def _record(self, reason, _text):
+        self.events.append(reason)
+
+    def values(self, *names):
+        return [self.config.show(name) for name in names]
+
+
+async def test_a_changed_or_deleted_line_replaces_a_config_set_of_only_that_parameter(tmp_path):
+    pod = Pod(tmp_path, "timeout 5", "hz 20", "maxclients 500")
+    pod.config.set_many([("timeout", "6"), ("hz", "21"), ("maxclients", "501")])
+    await pod.live.follow(wanted("timeout 7", "maxclients 500"))
+    assert pod.values("timeout", "hz", "maxclients") == ["7", Config().show("hz"), "501"]
+    assert (pod.events, pod.live.pending) == (["ParametersChanged"], set())
+
+
+async def test_a_setting_of_the_cluster_wins_until_it_is_reset(tmp_path):
+    pod = Pod(tmp_path, "timeout 5")
+    pod.settings["timeout"] = "6"
+    pod.config.hold({"timeout": pod.config.from_cluster("timeout", "6")})
+    await pod.live.follow(wanted("timeout 7"))
+    assert (pod.values("timeout"), pod.config.from_cluster("timeout", None).value) == (["6"], 7)
+
+
+async def test_what_cannot_be_taken_holds_up_nothing_else_and_can_be_taken_back(tmp_path):
+    pod = Pod(tmp_path, own={"hz"})
+    lines = ("write-durability fsync", "lease-ms 3000", "timeout 7", "hz 30")
+    for _ in range(2):
+        await pod.live.follow(wanted(*lines))
+    assert pod.values("write-durability", "lease-ms", "timeout") == ["async", "1000", "7"]
+    assert pod.values("hz") == [Config().show("hz")]
+    assert pod.live.pending == {"write-durability", "lease-ms"}
+    assert pod.events == ["ParameterRefused", "ParametersChanged"]
+
+    await pod.live.follow(wanted("timeout 7"))
+    assert pod.live.pending == set()
+
+
+async def test_maxmemory_changes_between_a_share_and_a_fixed_amount(tmp_path):
+    pod = Pod(tmp_path, percent=75)
+    for lines, percent, maxmemory_mb, follows_limit in (
+        ((), 50, 512, 50),
+        (("maxmemory 100mb",), 50, 100, None),
+        ((), 75, 768, 75),
+        ((), 99, 768, 75),  # the process itself would have no room
+    ):
+        await pod.live.follow(wanted(*lines, percent=percent))
+        assert (pod.config.integer("maxmemory"), pod.memory.percent) == (maxmemory_mb * MB, follows_limit)
+    assert pod.events[-1] == "ParameterRefused"
+
+
+@pytest.mark.parametrize(("maxmemory", "rules"), [("1mb", DEFAULT_SAVE_RULES), ("1000000gb", "")])
+async def test_without_its_line_save_follows_the_room_on_the_volume(tmp_path, maxmemory, rules):
+    pod = Pod(tmp_path, f"maxmemory {maxmemory}", "save 10 1")
+    await pod.live.follow(wanted(f"maxmemory {maxmemory}"))
+    assert pod.values("save") == [rules]
+    await pod.live.follow(wanted(f"maxmemory {maxmemory}", f"save {DEFAULT_SAVE_RULES}"))
+    assert pod.values("save") == [DEFAULT_SAVE_RULES]
+
+
+async def test_an_unreadable_configuration_is_reported_once_and_changes_nothing(autojump_clock):
+    config, events, lines = Config(), [], ["timeout 7", "no-such-parameter 1"]
+    live = LiveParameters(config, wanted(), (), dict, PodPart(), lambda reason, _: events.append(reason))
+
+    async def read():
+        return wanted(*lines)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(live.run, read, lambda: 8)
+        await trio.sleep(3 * RETRY_S)
+        assert (config.integer("timeout"), events, live.pending) == (
+            0,
+            ["ParameterRefused"],
+            {"configuration"},
+        )
+
+        lines.pop()
+        await trio.sleep(6)
+        assert (config.integer("timeout"), live.pending) == (7, set())
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("status", "read"), [(200, "new"), (503, None), (403, "old"), (404, "old")])
+async def test_the_files_serve_only_a_pod_that_may_not_ask(tmp_path, status, read):
+    async def get(_path, _limit_s):
+        if status != 200:
+            raise ApiError(status, "no")
+        return {"data": {"key": "new"}}
+
+    (tmp_path / "key").write_text("old")
+    stated = StatedConfig(SimpleNamespace(namespace="caches", get=get), "cache", tmp_path)
+    await stated.read()
+    assert await stated.read() == (read and {"key": read})
+
+
+@pytest.mark.extended
+def test_real_pods_follow_their_files_and_evict_only_on_request(tmp_path):
+    def state(name, text):
+        (tmp_path / "new").write_text(text)
+        (tmp_path / "new").replace(tmp_path / "stated" / name)
+
+    def values(number):
+        reply = pods.call(number, "GRAPEVINE", "CONFIG", "USED", "maxmemory", "timeout") or []
+        found = reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))
+        return int(found.get(b"maxmemory", -1)) // MB, int(found.get(b"timeout", -1))
+
+    def status():
+        return grapevine("status", "-u", f"redis://{pods.host(0)}:{pods.port}").stdout
+
+    (tmp_path / "stated").mkdir()
+    (tmp_path / "grapevine.conf").write_text("timeout 500\n")
+    state("grapevine.conf", "timeout 500\n")
+
+    with LoopbackPods(tmp_path, 0, "zone=west") as pods:
+        pods.variables = {"MEMORY_OPTION": "--set=maxmemory=100mb", "GRAPEVINE_MACHINE": "worker-1"}
+        pods.arguments = [f"--config={tmp_path}/grapevine.conf"]
+        pods.start(1, kind="router")
+        pods.arguments.append(pods.variables["MEMORY_OPTION"])
+        pods.start(0)
+        pods.wait(
+            lambda: pods.call(0, "SETRANGE", "large", 20 * MB, "x") and pods.page(1, "readyz"), "a write"
+        )
+
+        state("MEMORY_OPTION", "--set=maxmemory=10mb")
+        state("grapevine.conf", "timeout 600\n")
+        pods.wait(lambda: (values(0), values(1)) == ((100, 600), (0, 600)), "the new timeout")
+        pods.wait(lambda: "do not fit into 10" in pods.log(), "the reason")
+        text = status()
+        assert "the manifests state another maxmemory" in text
+        assert all(f"pods-{number} worker-1 west" in " ".join(text.split()) for number in range(2)), text
+
+        state("ALLOW_EVICTION", "yes")
+        pods.wait(lambda: values(0) == (10, 600), "the new maxmemory")
+        assert status().startswith(f"not healthy: {pods.host(0)}:{pods.port} refuses writes")
