@@ -21,8 +21,9 @@ import logging
 import subprocess
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from multiprocessing import get_context
 from pathlib import Path
@@ -149,13 +150,7 @@ def campaign(
     rows = {name: record.row(name, code, safety_ms) for name in scenarios}
     planned = {name: row.seeds for name, row in rows.items()}
     ends = time.monotonic() + seconds
-    with ProcessPoolExecutor(
-        jobs,
-        mp_context=get_context("spawn"),
-        max_tasks_per_child=BATCHES_PER_PROCESS,
-        initializer=logging.disable,  # nodes log every refusal; only violations matter here
-        initargs=(logging.CRITICAL,),
-    ) as pool:
+    with _workers(jobs) as pool:
         running: dict[Future[Row], None] = {}
         while True:
             while len(running) < jobs and time.monotonic() < ends:
@@ -175,6 +170,22 @@ def campaign(
                 record.write()
                 for found in batch.violations:
                     print(f"VIOLATION {found.text}\n  again: {_again(batch, found.seed)}", flush=True)
+
+
+@contextmanager
+def _workers(count: int) -> Iterator[ProcessPoolExecutor]:
+    with ProcessPoolExecutor(
+        count,
+        mp_context=get_context("spawn"),
+        max_tasks_per_child=BATCHES_PER_PROCESS,
+        initializer=logging.disable,  # nodes log every refusal; only violations matter here
+        initargs=(logging.CRITICAL,),
+    ) as pool:
+        try:
+            yield pool
+        except KeyboardInterrupt:  # a signal may have reached only this process
+            pool.terminate_workers()
+            raise
 
 
 def _again(row: Row, seed: int) -> str:

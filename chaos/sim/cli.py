@@ -7,6 +7,7 @@ Exit status:
 """
 
 import argparse
+import logging
 import sys
 import time
 from collections.abc import Sequence
@@ -31,7 +32,7 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--safety-ms", type=int, default=ANY_NUMBER, help="faults last no longer (as the scenario has it)"
     )
-    parser.add_argument("--trace", action="store_true", help="print what happens, one line each")
+    parser.add_argument("--trace", action="store_true", help="print what happens, and the nodes' warnings")
     parser.add_argument(
         "--plant",
         action="append",
@@ -50,7 +51,17 @@ def main(argv: Sequence[str]) -> int:
     if words.count < 1:
         sys.stderr.write(f"grapevine chaos sim: --count {words.count}: at least 1\n")
         return 2
-    began_s, simulated_ms, broken = time.monotonic(), 0, 0
+
+    if not words.trace:  # nodes warn of every fault, and only violations matter
+        logging.disable(logging.CRITICAL)
+    try:
+        return _run_seeds(words)
+    finally:
+        logging.disable(logging.NOTSET)
+
+
+def _run_seeds(words: argparse.Namespace) -> int:
+    began_s, simulated_ms, broken, excused = time.monotonic(), 0, 0, 0
     for seed in range(words.seed, words.seed + words.count):
         try:
             options = options_of(words.scenario, seed, safety_ms_max=words.safety_ms)
@@ -60,6 +71,7 @@ def main(argv: Sequence[str]) -> int:
         print(f"seed {seed} scenario {words.scenario} {options}", flush=True)
         outcome = run(options, seed, bugs=frozenset(words.plant), trace_to=print if words.trace else None)
         simulated_ms += outcome.simulated_ms
+        excused += 0 if outcome.violation else outcome.lost
         print(
             f"  digest {outcome.digest} faults {outcome.faults} failovers {outcome.failovers}"
             f" acknowledged {outcome.acknowledged} lost {outcome.lost}"
@@ -77,5 +89,6 @@ def main(argv: Sequence[str]) -> int:
     print(
         f"{words.count} seeds, {broken} with a violation, {simulated_ms / 60_000:.1f} simulated minutes in"
         f" {elapsed_s:.1f} s: {simulated_ms / 1000 / max(elapsed_s, 0.001):.0f} times real time"
+        + (f". Failovers lost {excused} acknowledged writes, as the scenario allows" if excused else "")
     )
     return 1 if broken else 0

@@ -2,6 +2,7 @@
 
 Switches overlap, stall and are killed at a random step. The checker `switched` demands that at most one side
 takes writes, that the next one has every write of the last, and that a repeated switch ends each outage.
+If no cutover has succeeded by the end, one must succeed once the faults are over.
 """
 
 from __future__ import annotations
@@ -84,15 +85,20 @@ class Switches:
             each.stop()
 
     def check_recovery(self) -> None:
-        """If the switches have left no side writable, repeating them must make one so."""
+        """Repeated switches must make a side writable, and must have moved the writes at least once.
+
+        A source that kept the writes all along keeps every other promise, even if following never works.
+        """
         events, deadline_ms = self._events, self._events.now_ms + RECOVER_MS
         while events.now_ms < deadline_ms:
             if not any(each.alive for each in self._running):
-                if any(map(_is_writable, self._sites)):
+                if self.handovers and any(map(_is_writable, self._sites)):
                     return
                 self._attempt(self._rng.choice(list(self._sources)))
             events.run_until(events.now_ms + 10 * STEP_MS)
-        raise Violation(f"liveness: no side takes writes, though cutovers were repeated for {RECOVER_MS} ms")
+
+        trouble = "no side takes writes" if self.handovers else "no follower has ever taken over the writes"
+        raise Violation(f"liveness: {trouble}, though cutovers were repeated for {RECOVER_MS} ms")
 
     # -- connections
 

@@ -11,6 +11,7 @@ from chaos.cli import main
 from chaos.sim.campaign import Found, Record, run_batch, table
 from chaos.sim.run import BUGS, PLANTED, Outcome, options_of, run
 from chaos.sim.scenario import names
+from chaos.sim.switches import Switches
 from tests.support.seeds import seeds
 
 SAFETY_MS = 10_000
@@ -168,3 +169,23 @@ def test_unknown_bugs_are_refused() -> None:
 @pytest.mark.parametrize(("scenario", "seed"), [("swarm-hiccups", 7012), ("group-hiccups", 7037)])
 def test_a_replica_that_redials_after_a_cut_finds_its_backlog(scenario: str, seed: int) -> None:
     assert run(options_of(scenario, seed, safety_ms_max=15_000), seed, bugs=frozenset()).violation == ""
+
+
+@pytest.mark.slow
+def test_a_passing_run_prints_no_warnings_and_names_its_losses(capsys, caplog) -> None:
+    assert (
+        main(["sim", "--scenario", "row-02-old-primary-returns", "--safety-ms", "4000", "--count", "2"]) == 0
+    )
+    *seeds, last = capsys.readouterr().out.splitlines()
+    lost = sum(int(line.partition(" lost ")[2].split()[0]) for line in seeds[1::2])
+
+    assert caplog.records == []
+    assert f"lost {lost} acknowledged writes" in last
+
+
+@pytest.mark.extended
+def test_switches_fail_if_following_never_begins(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Switches, "_dial", lambda _self, _caller, _address, done: done(None))
+    monkeypatch.setattr("chaos.sim.switches.RECOVER_MS", 5_000)
+    found = run(options_of("switches", 1, safety_ms_max=1_000), 1)
+    assert found.violation.startswith("liveness: no follower has ever taken over")
