@@ -129,7 +129,7 @@ def compare(options: argparse.Namespace, clients: list[Client]) -> int:
     try:
         machine.check_available()
         status = _run(plan, directory)
-        keeps_logs = bool(status or options.keep_logs)
+        keeps_logs = bool(status not in (0, 2) or options.keep_logs)
     except machine.Unavailable as error:
         _complain(str(error))
         status = 2

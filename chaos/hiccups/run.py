@@ -14,7 +14,14 @@ from chaos.hiccups.clients import Client
 from chaos.hiccups.clusters import MACHINES, PEER, Cluster, start_grapevine, start_peer
 from chaos.hiccups.trial import Rows, measure
 from chaos.hiccups.troubles import TROUBLES
-from chaos.hiccups.verdict import ROUTER_TIMEOUT_S, Habit, faults, without_known_faults, without_own_timeouts
+from chaos.hiccups.verdict import (
+    ROUTER_TIMEOUT_S,
+    Habit,
+    accepted_loss,
+    faults,
+    without_known_faults,
+    without_own_timeouts,
+)
 from chaos.hosts import HUB, bridged, inside
 from chaos.launching import ServerFailed
 from chaos.lifecycle import machine
@@ -83,7 +90,7 @@ async def _compare(plan: Plan, directory: Path, result: Result) -> None:
 
 
 def judge(kind: str, clients: Sequence[Client], rows: Rows, result: Result) -> None:
-    """Adds this trouble's faults to the result. A known one is named, and does not fail the run."""
+    """Adds this trouble's faults to the result. Known faults and accepted losses are only named."""
     trouble = TROUBLES[kind]
     is_long = (trouble.lasts_s or 0) > ROUTER_TIMEOUT_S
     ours = [(client, way, row) for client in clients for way, row in rows[client.name].items() if way != PEER]
@@ -100,6 +107,8 @@ def judge(kind: str, clients: Sequence[Client], rows: Rows, result: Result) -> N
         times_out = is_long and way == "proxy"
         found = faults(judged, rows[client.name][PEER], client.habit, trouble.severity, times_out=times_out)
         reasons += [f"{where}: {fault}" for fault in found]
+        if row.harm.lost and not found:
+            result.reasons.append(f"{where}: {accepted_loss(row, rows[client.name][PEER], client.habit)}")
 
     if reasons:
         result.worse.append(kind)

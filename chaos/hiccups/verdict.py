@@ -45,7 +45,20 @@ def faults(ours: Row, peer: Row, habit: Habit, severity: Severity, *, times_out:
 
     if not ours.failovers_s and ours.full_syncs > peer.full_syncs:
         found.append(f"{ours.full_syncs} full syncs without a failover")
+    if severity is Severity.OUTAGE and not ours.failovers_s:
+        found.append("no replica took over")
     return found
+
+
+def accepted_loss(ours: Row, peer: Row, habit: Habit) -> str:
+    """Names the writes that Grapevine has lost without a fault, and why they are accepted."""
+    if habit in (Habit.LEAVES, Habit.NOREPLY):
+        reason = "the client read no reply, and a primary without a lease may drop such writes"
+    elif peer.harm.lost:
+        reason = "the peer lost some too"
+    else:
+        reason = "an asynchronous failover may lose the writes of one lease"
+    return f"{ours.harm.lost} lost writes or jobs (the peer: {peer.harm.lost}) are accepted: {reason}"
 
 
 def without_known_faults(row: Row, habit: Habit, raced_shards: int) -> tuple[Row, list[str]]:

@@ -50,7 +50,33 @@ def test_failures_and_losses_are_compared_separately(ours: Harm, peer: Harm, is_
     ],
 )
 def test_the_verdict_depends_on_the_habit_and_the_trouble(habit, severity, ours, peer, is_worse) -> None:
-    assert bool(faults(Row(ours, [], 0), Row(peer, [], 0), habit, severity)) == is_worse
+    failovers_s = [4] if severity is Severity.OUTAGE else []
+    assert bool(faults(Row(ours, failovers_s, 0), Row(peer, [], 0), habit, severity)) == is_worse
+
+
+@pytest.mark.parametrize("habit", Habit)
+def test_an_outage_without_a_failover_is_a_fault(habit) -> None:
+    assert faults(Row(Harm(), [], 0), Row(Harm(), [20], 0), habit, Severity.OUTAGE) == [
+        "no replica took over"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "failovers_s", "lost_at_peer", "why"),
+    [
+        ("cut", "leaves", [], 0, "read no reply"),
+        ("cut-6", "once", [4], 0, "asynchronous failover"),
+        ("silence", "once", [4], 1, "the peer lost some too"),
+    ],
+)
+def test_an_accepted_loss_is_named(kind, name, failovers_s, lost_at_peer, why) -> None:
+    peer = Row(Harm(lost_writes=lost_at_peer), [], 0)
+    rows = {name: {"proxy": Row(Harm(lost_writes=7), failovers_s, 0), PEER: peer}}
+    result = Result()
+    judge(kind, [each for each in CLIENTS if each.name == name], rows, result)
+
+    [reason] = result.reasons
+    assert (result.worse, "7 lost writes" in reason, why in reason) == ([], True, True)
 
 
 @pytest.mark.parametrize(("failovers_s", "span_s", "count"), [([4], 0.9, 0), ([4], 3, 1), ([], 0.9, 2)])
