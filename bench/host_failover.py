@@ -24,8 +24,8 @@ from chaos.hiccups.troubles import QUORUM, TROUBLES
 from chaos.hosts import HUB, bridged, inside
 from chaos.launching import ServerFailed
 from chaos.lifecycle import machine
-from chaos.scenarios.hurt_primary import Plan, slot_groups
-from chaos.scenarios.watch import Way, read_back, writing
+from chaos.scenarios.hurt_primary import Plan
+from chaos.scenarios.watch import Way, read_back, slot_groups, writing
 from chaos.workloads.history import History, Write
 from client.call import call
 from client.connection import WriteOutcome

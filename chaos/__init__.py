@@ -2,8 +2,10 @@
 
     workloads/    the load writer, which bench/ and the tests use too, and its record of every reply
     faults/       kills, freezes and thaws processes
+    places/       where they run: here, on machines, or in pods
     checkers/     pure functions that judge the record afterwards
     scenarios/    the order of the faults; its TOML files are the simulator's scenarios
+    drill         one run of a scenario for the command line: the plan, the question, the report
     launching     starts and stops servers, for bench/ and the tests too
     peers         a throw-away redis-server cluster to compare with
     hosts         network namespaces on a bridge, for the tests too

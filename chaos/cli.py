@@ -1,46 +1,42 @@
 """`grapevine chaos SCENARIO`: injects faults into a running cluster and reports the effect on clients.
 
 Exit status:
-    0  all rounds ran and no acknowledged write is missing
-    1  acknowledged writes are missing, refused writes were applied, or (stutter) a failover happened
+    0  all rounds ran, and the cluster kept its promises
+    1  it broke one: see scenarios/verdict.py
     2  the scenario could not start; the cluster is untouched
     3  the run ended early, or the final check could not run (measurements are still reported)
 """
 
 import argparse
-import json
+import math
 import random
+import signal
 import sys
-import tempfile
-from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import trio
-from rich.console import Console
-
-from chaos.faults.processes import Refused
+from chaos.drill import Plan, drill, refuse
 from chaos.hiccups.cli import main as hiccups
 from chaos.lifecycle.cli import main as lifecycle
-from chaos.peers import PeerMissing, PeerOptions, redis_cluster
-from chaos.report import as_json, print_stutter, print_table, stutter_json
+from chaos.peers import PeerOptions
+from chaos.places.kubernetes import RESTART_S as POD_RESTART_S
 from chaos.scenarios import hurt_primary, stutter
-from chaos.scenarios.watch import CannotBegin, NotWhole, Timeouts, whole_at_start
+from chaos.scenarios.watch import Timeouts
+from chaos.signals import handled_by
 from chaos.sim.cli import main as simulate
 from chaos.soak.cli import main as soak
-from chaos.workloads.history import HistoryFull
 from chaos.workloads.writers import Load
-from client.connection import ConnectionLost, NotConnected
-from client.topology import Address, BadView, is_loopback
-from deploy.access_options import PASSWORD_WARNING, add_credentials, enter, enter_directory, url
+from client.topology import Address
+from deploy.access_options import HOST, PASSWORD_WARNING, PORT, add_credentials, url
 from node.config.argument_parser import Parser, command_parsers
 
-Plan = hurt_primary.Plan | stutter.Plan
 WITH_OWN_PARSER: Final = {"sim": simulate, "lifecycle": lifecycle, "hiccups": hiccups, "soak": soak}
-EXPECTED = (NotConnected, ConnectionLost, BadView, Refused, CannotBegin, PeerMissing, NotWhole)
+RESTART_S: Final = 20.0
+WHOLE_S: Final = 60.0
+OP_TIMEOUT_MS: Final = 250.0
+FAR_OP_TIMEOUT_MS: Final = 500.0
 
 
 def build_parser() -> Parser:
@@ -58,8 +54,7 @@ def build_parser() -> Parser:
     scenarios.add_parser("soak", help="run a cluster for a long time and report what grows (see soak --help)")
     about_report = (
         "Reports the longest gap without an acknowledged write, in the victim's slots and elsewhere, and the "
-        "acknowledged writes that are missing afterwards. Only nodes on this machine's loopback addresses "
-        "are touched."
+        "acknowledged writes that are missing afterwards. It names its victims, and asks first."
     )
     kill = scenarios.add_parser(
         "kill-primary",
@@ -71,8 +66,8 @@ def build_parser() -> Parser:
     kill.add_argument(
         "--restart-limit-s",
         type=float,
-        default=20.0,
-        help="timeout for a supervisor to restart the killed node (%(default)s)",
+        help=f"timeout for a supervisor to restart the killed node ({RESTART_S:g};"
+        f" for pods {POD_RESTART_S:g})",
     )
     freeze = scenarios.add_parser(
         "freeze-primary",
@@ -100,6 +95,7 @@ def build_parser() -> Parser:
         " Every failover counts as a false positive.",
     )
     _add_common(stand_still)
+    stand_still.set_defaults(file=None, kubernetes=None, namespace="", context="")
     stand_still.add_argument("--seconds", type=float, default=60.0, help="duration of the run (%(default)s)")
     stand_still.add_argument("--for-ms", type=float, default=500.0, help="the longest freeze (%(default)s)")
     stand_still.add_argument(
@@ -121,7 +117,7 @@ def _add_common(scenario: argparse.ArgumentParser) -> None:
         choices=["redis"],
         help="measure a throw-away cluster of redis-server processes (3 shards, 1 replica each) instead",
     )
-    scenario.add_argument("--host", help="its address; must be a loopback address (127.0.0.1)")
+    scenario.add_argument("--host", help="its address (127.0.0.1)")
     add_credentials(scenario)
     scenario.add_argument(
         "--seed", type=int, help="random seed that selects the victims (default: random; it is printed first)"
@@ -134,14 +130,19 @@ def _add_common(scenario: argparse.ArgumentParser) -> None:
     scenario.add_argument(
         "--op-timeout-ms",
         type=float,
-        default=250.0,
-        help="timeout after which a write's outcome counts as unknown (%(default)s)",
+        help=f"timeout after which a write's outcome counts as unknown ({OP_TIMEOUT_MS:g}; with -f or"
+        f" --kubernetes {FAR_OP_TIMEOUT_MS:g})",
+    )
+    scenario.add_argument(
+        "--max-gap-ms",
+        type=float,
+        help="fail if a shard acknowledges no write for longer (default: from the cluster's parameters)",
     )
     scenario.add_argument(
         "--whole-limit-s",
         type=float,
-        default=60.0,
-        help="timeout for the cluster to become healthy (%(default)s)",
+        help=f"timeout for the cluster to become healthy ({WHOLE_S:g}; for killed pods"
+        f" {POD_RESTART_S + WHOLE_S:g})",
     )
     scenario.add_argument(
         "--peer-node-timeout-ms", type=int, default=15_000, help="with --peer: cluster-node-timeout"
@@ -169,147 +170,119 @@ def _add_rounds(scenario: argparse.ArgumentParser) -> None:
         help="begin only if every node has this write-durability",
     )
 
+    add = scenario.add_argument
+    add("-f", "--file", type=Path, help="the cluster of this file of grapevine apply, over your ssh")
+    add(
+        "--kubernetes",
+        metavar="NAME",
+        help="the cluster of this Helm release or StatefulSet, with your kubectl",
+    )
+    add("-n", "--namespace", default="", help="with --kubernetes (default: kubectl's)")
+    add("--context", default="", help="with --kubernetes (default: kubectl's)")
+
 
 def main(argv: Sequence[str]) -> int:
     """Runs `grapevine chaos` with the words after `chaos`; returns the exit status."""
-    if argv and argv[0] in WITH_OWN_PARSER:
-        return WITH_OWN_PARSER[argv[0]](argv[1:])
+    with handled_by(signal.default_int_handler):
+        if argv and argv[0] in WITH_OWN_PARSER:
+            try:
+                return WITH_OWN_PARSER[argv[0]](argv[1:])
+            except KeyboardInterrupt:
+                return 130
+
+        options = _parse(argv)
+        if options.password is not None and not options.no_auth_warning:
+            print(PASSWORD_WARNING, file=sys.stderr)
+        try:
+            plan, peer = _with_peer(_plan(options), options)
+        except ValueError as error:
+            return refuse(str(error))
+        return drill(plan, peer, options)
+
+
+def _parse(argv: Sequence[str]) -> argparse.Namespace:
     parser = build_parser()
     options = parser.parse_args(argv)
-    if bool(options.peer) == bool(options.dir or options.url or options.port is not None):
-        parser.error("name a cluster with --dir, --port or --url, or else give --peer")
-    progress = Console(stderr=options.json, highlight=False)
-    if options.password is not None and not options.no_auth_warning:
-        print(PASSWORD_WARNING, file=sys.stderr)
-    if options.port is not None and not 0 < options.port < 65_536:
-        return _refuse(f"--port {options.port}: between 1 and 65535")
-    seed = random.SystemRandom().getrandbits(32) if options.seed is None else options.seed
-    try:
-        plan = _plan(options, _entry(options), seed)
-        peer = None
-        if options.peer:
-            timeout_ms = options.peer_node_timeout_ms
-            # Restart only after the failover is over (see chaos/peers.py), then allow time to rejoin.
-            peer = PeerOptions(node_timeout_ms=timeout_ms, restart_after_ms=timeout_ms * 2.0 + 2_000)
-            restart_ms = timeout_ms * 2.0 + 22_000
-            plan = replace(
-                plan, timeouts=Timeouts(max(plan.timeouts.whole_ms, restart_ms + 30_000), restart_ms)
-            )
-    except ValueError as error:
-        return _refuse(str(error))
-    if options.dry_run:
-        return _describe(options.scenario, plan, is_peer=peer is not None, as_text=options.json)
-    progress.print(f"seed {seed} (repeat this run with --seed {seed})")
-    refused: list[str] = []
-    result, status = None, 2
-    try:
-        result = trio.run(_run, plan, peer, progress)
-    except* EXPECTED as group:
-        refused = [str(error) for error in _leaves(group)]
-    except* (HistoryFull, KeyboardInterrupt) as ended:
-        refused, status = [str(_leaves(ended)[0]) or "interrupted"], 3
-    if result is None:
-        return _refuse("; ".join(refused), status)
-    if isinstance(result, stutter.Result):
-        _report(options.json, stutter_json(result), lambda: print_stutter(result, progress))
-        # A higher epoch reveals a failover that was undone between two polls.
-        bad = bool(result.losses or result.failovers or result.epochs[0] != result.epochs[1])
-    else:
-        _report(options.json, as_json(result), lambda: print_table(result, progress))
-        bad = bool(result.losses or result.false_refusals)
-    if bad:
-        return 1
-    return 3 if result.ended_early or result.unread else 0
-
-
-def _entry(options: argparse.Namespace) -> Address:
-    """Sets the login and TLS. Raises ValueError if the options name no cluster on this machine."""
-    entry = enter_directory(options.dir, options) if options.dir else enter(options)
-    if not is_loopback(entry.host):
-        raise ValueError(
-            f"--host {entry.host}: faults are injected only into nodes on this machine's loopback addresses"
+    places = [each for each in (options.dir, options.file, options.kubernetes) if each is not None]
+    if bool(options.peer) == bool(places or options.url or options.port is not None):
+        ways = (
+            "--dir, --port or --url" if options.scenario == "stutter" else "--dir, -f, --kubernetes or --port"
         )
-    return entry
+        parser.error(f"name a cluster with {ways}, or else give --peer")
+    if len(places) > 1:
+        parser.error("--dir, -f and --kubernetes each name a cluster: give one")
+    if options.kubernetes == "":
+        parser.error("--kubernetes needs the name of a release")
+    if (options.namespace or options.context) and not options.kubernetes:
+        parser.error("--namespace and --context need --kubernetes")
+    if options.kubernetes and options.host and options.port is None:
+        parser.error("--host needs --port")
+    return options
 
 
-def _describe(scenario: str, plan: Plan, *, is_peer: bool, as_text: bool) -> int:
-    """For --dry-run: makes the checks with which a run begins."""
-    say = partial(print, file=sys.stderr)
-    if isinstance(plan, stutter.Plan):
-        check, length = partial(whole_at_start, plan.entry, plan.timeouts, say), f"{plan.seconds:g} s"
-    else:
-        check, length = partial(hurt_primary.check, plan, say), f"--rounds {plan.rounds}"
-    try:
-        nodes = [] if is_peer else [str(each) for each in trio.run(check)[0]]
-    except EXPECTED as error:
-        return _refuse(str(error))
-    line = f"would run {scenario} ({length}) against {', '.join(nodes) or 'a new peer cluster'}"
-    _report(as_text, {"scenario": scenario, "nodes": nodes}, lambda: print(line))
-    return 0
+def _plan(options: argparse.Namespace) -> Plan:
+    """Its entry and its place are yet to be found. Raises ValueError if an option is out of its bounds."""
+    if options.port is not None and not 0 < options.port < 65_536:
+        raise ValueError(f"--port {options.port}: between 1 and 65535")
+    if options.max_gap_ms is not None and not 0 < options.max_gap_ms < math.inf:
+        raise ValueError(f"--max-gap-ms {options.max_gap_ms:g}: more than 0")
 
-
-def _plan(options: argparse.Namespace, entry: Address, seed: int) -> Plan:
-    """Raises: ValueError: an option is out of its bounds."""
+    seed = random.SystemRandom().getrandbits(32) if options.seed is None else options.seed
     load = Load(rate=options.rate, writers=options.writers, value_bytes=options.value_bytes)
-    whole_ms = options.whole_limit_s * 1000
+    is_far = options.file or options.kubernetes
+    op_timeout_ms = _given(options.op_timeout_ms, FAR_OP_TIMEOUT_MS if is_far else OP_TIMEOUT_MS)
     if options.scenario == "stutter":
         return stutter.Plan(
-            entry=entry,
+            entry=Address(HOST, PORT),
             seconds=options.seconds,
             freeze_ms=options.for_ms,
             pause_ms=options.pause_ms,
             busy=options.busy,
             seed=seed,
             load=load,
-            timeouts=Timeouts(whole_ms, whole_ms),
-            op_timeout_ms=max(options.op_timeout_ms, options.for_ms * 4),
+            timeouts=_timeouts(options),
+            op_timeout_ms=max(op_timeout_ms, options.for_ms * 4),
+            max_gap_ms=options.max_gap_ms,
         )
+
     fault = hurt_primary.Fault(options.scenario)
-    kills = fault is hurt_primary.Fault.KILL
     return hurt_primary.Plan(
-        entry=entry,
+        entry=Address(HOST, PORT),
         fault=fault,
         rounds=options.rounds,
         seed=seed,
         load=load,
-        timeouts=Timeouts(whole_ms, options.restart_limit_s * 1000 if kills else whole_ms),
+        timeouts=_timeouts(options),
         freeze_ms=options.for_ms if fault is hurt_primary.Fault.FREEZE else hurt_primary.FREEZE_MS,
-        op_timeout_ms=options.op_timeout_ms,
+        op_timeout_ms=op_timeout_ms,
         durability=options.durability,
+        max_gap_ms=options.max_gap_ms,
     )
 
 
-def _report(as_text: bool, values: dict[str, Any], show: Callable[[], None]) -> None:
-    if as_text:
-        sys.stdout.write(json.dumps(values, indent=2) + "\n")
-    else:
-        show()
+def _timeouts(options: argparse.Namespace) -> Timeouts:
+    kills = options.scenario == hurt_primary.Fault.KILL
+    kills_pods = kills and options.kubernetes
+    whole_s = _given(options.whole_limit_s, WHOLE_S + POD_RESTART_S if kills_pods else WHOLE_S)
+    if not kills:
+        return Timeouts(whole_s * 1000, whole_s * 1000)
+
+    restart_s = _given(options.restart_limit_s, min(POD_RESTART_S if kills_pods else RESTART_S, whole_s))
+    return Timeouts(whole_s * 1000, restart_s * 1000)
 
 
-async def _run(
-    plan: Plan, peer: PeerOptions | None, console: Console
-) -> hurt_primary.Result | stutter.Result:
-    def say(text: str) -> None:
-        console.print(text, markup=False, soft_wrap=True)
-
-    async with AsyncExitStack() as stack:
-        if peer is not None:
-            directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="grapevine-peer-"))
-            console.print("starting a cluster of redis-server processes")
-            addresses = await stack.enter_async_context(redis_cluster(Path(directory), peer))
-            plan = replace(plan, entry=addresses[0])
-        if isinstance(plan, stutter.Plan):
-            return await stutter.run(plan, say)
-        return await hurt_primary.run(plan, say)
+def _given(value: float | None, default: float) -> float:
+    return default if value is None else value
 
 
-def _leaves(group: BaseExceptionGroup[BaseException]) -> list[BaseException]:
-    found: list[BaseException] = []
-    for error in group.exceptions:
-        found += _leaves(error) if isinstance(error, BaseExceptionGroup) else [error]
-    return found
+def _with_peer(plan: Plan, options: argparse.Namespace) -> tuple[Plan, PeerOptions | None]:
+    if not options.peer:
+        return plan, None
 
-
-def _refuse(text: str, status: int = 2) -> int:
-    sys.stderr.write(f"grapevine chaos: {text}\n")
-    return status
+    # Restart only after the failover is over (see chaos/peers.py), then allow time to rejoin.
+    timeout_ms = options.peer_node_timeout_ms
+    peer = PeerOptions(node_timeout_ms=timeout_ms, restart_after_ms=timeout_ms * 2.0 + 2_000)
+    restart_ms = timeout_ms * 2.0 + 22_000
+    return replace(
+        plan, timeouts=Timeouts(max(plan.timeouts.whole_ms, restart_ms + 30_000), restart_ms)
+    ), peer

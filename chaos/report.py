@@ -1,17 +1,22 @@
 """Formats a chaos result as a table or as JSON."""
 
+from collections.abc import Sequence
+from functools import partial
 from typing import Any, Final
 
 from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
+from chaos.checkers.losses import Loss
 from chaos.scenarios import stutter
 from chaos.scenarios.hurt_primary import Fault, Result, RoundResult
+from chaos.scenarios.verdict import judge
 from client.connection import WriteOutcome
 from client.topology import Address
 
-LOSSES_SHOWN: Final = 20
+SHOWN: Final = 3  # of keys, and of failovers without cause
+WIDTH_MAX: Final = 1_000
 
 
 def as_json(result: Result) -> dict[str, Any]:
@@ -27,24 +32,37 @@ def as_json(result: Result) -> dict[str, Any]:
         "writers_per_shard": plan.load.writers,
         "op_timeout_ms": plan.op_timeout_ms,
         "acknowledged": result.acknowledged,
-        "missing": len(result.losses),
-        "false_refusals": len(result.false_refusals),
-        "unread": result.unread,
-        "ended_early": result.ended_early,
+        **_checks_json(result),
         "victim_gap_worst_ms": round(
             max((each.victim_gap.length_ms for each in result.rounds), default=0.0), 1
         ),
         "other_gap_worst_ms": round(
             max((each.other_gap.length_ms for each in result.rounds), default=0.0), 1
         ),
-        "rounds": [_round_json(each) for each in result.rounds],
+        "rounds": [_round_json(each, result) for each in result.rounds],
     }
 
 
-def _round_json(each: RoundResult) -> dict[str, Any]:
+def _checks_json(result: Result | stutter.Result) -> dict[str, Any]:
+    verdict = judge(result)
+    return {
+        "failures": verdict.failures,
+        "notes": verdict.notes,
+        "max_gap_ms": round(result.timings.gap_ms_max, 1),
+        "missing": len(result.losses),
+        "missing_keys": [loss.write.key.decode() for loss in result.losses],
+        "false_refusals": len(result.false_refusals),
+        "false_refusal_keys": [write.key.decode() for write in result.false_refusals],
+        "unread": result.unread,
+        "ended_early": result.ended_early,
+    }
+
+
+def _round_json(each: RoundResult, result: Result) -> dict[str, Any]:
     return {
         "round": each.number,
         "victim": str(each.victim),
+        "victim_name": result.names[each.victim],
         "pid": each.pid,
         "slots": each.slot_count,
         "replica_lag_bytes": each.replica_lag_bytes,
@@ -69,7 +87,7 @@ def _round_json(each: RoundResult) -> dict[str, Any]:
 
 
 def print_table(result: Result, console: Console) -> None:
-    """The table of rounds, then what was lost and what could not be checked."""
+    """The table of rounds, then the verdict."""
     title = f"{result.plan.fault.value}, seed {result.plan.seed}"
     table = Table(
         title=title, title_justify="left", box=SIMPLE_HEAD, pad_edge=False, collapse_padding=True
@@ -79,10 +97,11 @@ def print_table(result: Result, console: Console) -> None:
     table.add_column("took\nover", no_wrap=True)
     for name in ("gap\nms", "others\nms", "whole\ns", "acked", "refused", "unknown", "missing"):
         table.add_column(name, justify="right", no_wrap=True)
-    hosts = {each.victim.host for each in result.rounds}
+    hosts = {address.host for address in result.names}
 
     def place(address: Address) -> str:
-        return str(address.port) if len(hosts) == 1 and address.host in hosts else str(address)
+        name = result.names.get(address, str(address))
+        return str(address.port) if name == str(address) and hosts == {address.host} else name
 
     for each in result.rounds:
         took_over = "nobody" if each.promoted is None else place(each.promoted)
@@ -96,33 +115,40 @@ def print_table(result: Result, console: Console) -> None:
             str(each.counts[WriteOutcome.ACKNOWLEDGED]),
             str(each.counts[WriteOutcome.NOT_APPLIED]),
             str(each.counts[WriteOutcome.UNKNOWN]),
-            "?" if each.unread else str(len(each.losses)),
+            "?" if each.unread and result.unread and not each.losses else str(len(each.losses)),
         )
+    # Long names must not push the last columns out.
+    needed = console.measure(table, options=console.options.update_width(WIDTH_MAX)).maximum
+    console.width = max(console.width, needed)
     console.print(table)
-    hurt_at = {loss.write.key: each.hurt_ms for each in result.rounds for loss in each.losses}
-    for loss in result.losses[:LOSSES_SHOWN]:
-        when = ""
-        if loss.write.key in hurt_at:
-            when = f", acknowledged {loss.write.ended_ms - hurt_at[loss.write.key]:+.1f} ms from the fault"
-        console.print(
-            f"missing: {loss.write.key.decode()}{when}; found {loss.found!r}", highlight=False, markup=False
-        )
-    if len(result.losses) > LOSSES_SHOWN:
-        console.print(f"... and {len(result.losses) - LOSSES_SHOWN} more (--json lists all of a round)")
-    if result.false_refusals:
-        console.print(f"{len(result.false_refusals)} writes were refused, but were applied")
-    if result.unread:
-        console.print(f"The last check could not be made: {result.unread}", markup=False, soft_wrap=True)
-    if result.ended_early:
-        console.print(f"Ended early: {result.ended_early}", markup=False, soft_wrap=True)
-    console.print(
+
+    _say(
+        console,
         f"{result.acknowledged} writes acknowledged, {len(result.losses)} of them missing afterwards. "
         f"Longest gap in a victim's slots "
         f"{max((each.victim_gap.length_ms for each in result.rounds), default=0.0):.0f} ms, elsewhere "
         f"{max((each.other_gap.length_ms for each in result.rounds), default=0.0):.0f} ms.",
-        highlight=False,
-        soft_wrap=True,
     )
+    _print_verdict(result, console)
+
+
+def _print_verdict(result: Result | stutter.Result, console: Console) -> None:
+    verdict = judge(result)
+    lines = [*_some_keys(result.losses), *(f"Note: {each}" for each in verdict.notes), *verdict.obstacles]
+    lines += [f"FAILED: {each}" for each in verdict.failures]
+    if not verdict.status:
+        lines.append(f"Passed: no write is missing, and no gap is above {result.timings.gap_ms_max:.0f} ms.")
+    _say(console, "\n".join(lines))
+
+
+def _some_keys(losses: Sequence[Loss]) -> list[str]:
+    keys = ", ".join(loss.write.key.decode() for loss in losses[:SHOWN])
+    more = f" and {len(losses) - SHOWN} more, which --json names" if len(losses) > SHOWN else ""
+    return [f"missing: {keys}{more}"] if losses else []
+
+
+def _say(console: Console, text: str) -> None:
+    console.print(text, highlight=False, markup=False, emoji=False, soft_wrap=True)
 
 
 def stutter_json(result: stutter.Result) -> dict[str, Any]:
@@ -144,18 +170,13 @@ def stutter_json(result: stutter.Result) -> dict[str, Any]:
         "acknowledged": result.counts[WriteOutcome.ACKNOWLEDGED],
         "not_applied": result.counts[WriteOutcome.NOT_APPLIED],
         "unknown": result.counts[WriteOutcome.UNKNOWN],
-        "missing": len(result.losses),
-        "unread": result.unread,
-        "ended_early": result.ended_early,
+        **_checks_json(result),
     }
 
 
 def print_stutter(result: stutter.Result, console: Console) -> None:
     """Prints the result of the stutter scenario."""
-
-    def say(text: str) -> None:
-        console.print(text, highlight=False, markup=False, soft_wrap=True)
-
+    say = partial(_say, console)
     say(
         f"stutter, seed {result.plan.seed}: {result.freezes} freezes of up to "
         f"{result.plan.freeze_ms:.0f} ms, {result.frozen_ms / 1000:.1f} s in all, "
@@ -165,7 +186,7 @@ def print_stutter(result: stutter.Result, console: Console) -> None:
         f"failovers without cause: {len(result.failovers)}; "
         f"epoch {result.epochs[0]} before, {result.epochs[1]} after"
     )
-    for text in result.failovers:
+    for text in result.failovers[:SHOWN]:
         say(f"  {text}")
     say(
         f"{result.counts[WriteOutcome.ACKNOWLEDGED]} writes acknowledged, "
@@ -173,7 +194,4 @@ def print_stutter(result: stutter.Result, console: Console) -> None:
         f"{result.counts[WriteOutcome.NOT_APPLIED]} refused, {result.counts[WriteOutcome.UNKNOWN]} unknown. "
         f"Longest gap {result.gap_ms:.0f} ms."
     )
-    if result.unread:
-        say(f"The last check could not be made: {result.unread}")
-    if result.ended_early:
-        say(f"Unhealthy at the end: {result.ended_early}")
+    _print_verdict(result, console)

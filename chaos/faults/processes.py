@@ -1,4 +1,4 @@
-"""Kill, freeze and thaw the process behind a node's address.
+"""Kill, freeze and thaw a server that a test or a benchmark has started. The scenarios use hand.py.
 
 The node reports its own process id (INFO server, process_id). That is no proof: the address may be a port
 forwarded into a container, whose process 7 is not our process 7. So a signal is sent only if three conditions
@@ -7,22 +7,14 @@ hold. A refusal names the one that fails.
 1. the address is a loopback address;
 2. a process with that id exists here and may be inspected by us;
 3. that very process holds the socket that listens on the node's port.
-
-The third is read from /proc: /proc/net/tcp{,6} names the inode of each listening socket, and the descriptors
-of the process link to `socket:[inode]`.
 """
 
 import os
 import signal
-from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Final
 
+from chaos.faults.agent import sockets_of
 from client.topology import Address, is_loopback
-
-LISTEN_STATE: Final = "0A"  # TCP_LISTEN in the kernel's table
 
 
 class Refused(Exception):
@@ -35,20 +27,6 @@ class Target:
 
     address: Address
     pid: int
-
-
-def listening_inodes(table: str, port: int) -> set[str]:
-    """The inodes of the sockets that listen on `port`, from the text of /proc/net/tcp or tcp6.
-
-    sl  local_address rem_address   st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode
-    0:  0100007F:1B58 00000000:0000 0A 00000000:00000000 00:00000000 00000000 1000 0      81923
-    """
-    inodes = set()
-    for line in table.splitlines()[1:]:
-        fields = line.split()
-        if len(fields) > 9 and fields[3] == LISTEN_STATE and int(fields[1].rpartition(":")[2], 16) == port:
-            inodes.add(fields[9])
-    return inodes
 
 
 def prove(address: Address, pid: int) -> Target:
@@ -64,34 +42,19 @@ def prove(address: Address, pid: int) -> Target:
         )
     if pid <= 1 or pid == os.getpid():
         raise Refused(f"{address} reports the process id {pid}, which is never a target")
-    inodes: set[str] = set()
-    for name in ("tcp", "tcp6"):
-        table = Path("/proc/net", name)
-        if table.exists():
-            inodes |= listening_inodes(table.read_text(), address.port)
-    if not inodes:
-        raise Refused(
-            f"no process of this machine listens on port {address.port}; is {address} forwarded elsewhere?"
-        )
     try:
-        held = set(_open_files(pid))
+        held = sockets_of(pid)
     except FileNotFoundError:
         raise Refused(f"{address} reports the process id {pid}, but there is no such process here") from None
     except PermissionError:
         raise Refused(
             f"process {pid} of {address} belongs to another user; it may not be inspected"
         ) from None
-    if not any(f"socket:[{inode}]" in held for inode in inodes):
+    if not any((each.local[1], each.remote[1]) == (address.port, 0) for each in held):
         raise Refused(
             f"{address} reports the process id {pid}, but that process does not listen on port {address.port}"
         )
     return Target(address, pid)
-
-
-def _open_files(pid: int) -> Iterable[str]:
-    for entry in Path(f"/proc/{pid}/fd").iterdir():
-        with suppress(FileNotFoundError):  # a descriptor may be closed after the listing
-            yield os.readlink(entry)
 
 
 def kill(target: Target) -> None:

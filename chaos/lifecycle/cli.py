@@ -28,6 +28,7 @@ from chaos.lifecycle.operator.run import HABITS, drawn_events
 from chaos.lifecycle.operator.steps import DRAWS
 from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
+from node.config.redis_conf import BY_ANY_NAME
 
 QUICK_RESTARTS = 8
 EVENTS_OF = {
@@ -216,18 +217,15 @@ def _operate(plan: Plan, options: argparse.Namespace) -> int:
     return int(bool(failed))
 
 
-def main(argv: Sequence[str]) -> int:
-    """Runs the command with the words after `lifecycle`; returns the exit status."""
-    parser = build_parser()
-    options = parser.parse_args(argv)
+def _check_options(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     if options.minutes is not None and not options.minutes > 0:
         parser.error("--minutes must be above 0")
-    seed = random.SystemRandom().getrandbits(24) if options.seed is None else options.seed
-    began_s, program = time.time(), options.program or grapevine_argv([])
-    until_s = began_s + 60 * (options.minutes or float("inf"))
-    total = Result()
     if options.person and (options.full or options.released or options.set):
         parser.error(f"--{options.person} chooses its own clusters: leave --full, --released and --set out")
+    for setting in [] if options.program else options.set:
+        if (name := setting.partition("=")[0]).lower() not in BY_ANY_NAME:
+            parser.error(f"--set: there is no parameter {name!r}")
+
     for event in options.events or ():
         if (name := event.partition(":")[0]) not in EVENTS_OF[options.person]:
             needed = next(person for person, names in EVENTS_OF.items() if name in names)
@@ -239,6 +237,18 @@ def main(argv: Sequence[str]) -> int:
         parser.error(f"{about_files[0]} is a step for the node: a drop-in does not keep Redis's files")
     if options.person == "owner" and not all(map(shutil.which, ("redis-server", "redis-cli"))):
         parser.error("--owner needs redis-server and redis-cli, version 7 or later")
+
+
+def main(argv: Sequence[str]) -> int:
+    """Runs the command with the words after `lifecycle`; returns the exit status."""
+    parser = build_parser()
+    options = parser.parse_args(argv)
+    _check_options(parser, options)
+
+    seed = random.SystemRandom().getrandbits(24) if options.seed is None else options.seed
+    began_s, program = time.time(), options.program or grapevine_argv([])
+    until_s = began_s + 60 * (options.minutes or float("inf"))
+    total = Result()
     if options.restarts is None:
         options.restarts = 100 if options.minutes or options.events or options.released else QUICK_RESTARTS
     try:
@@ -276,6 +286,4 @@ def main(argv: Sequence[str]) -> int:
     except machine.Unavailable as error:
         sys.stderr.write(f"grapevine chaos lifecycle: {error}\n")
         return 2
-    except KeyboardInterrupt:
-        return 130
     return 1 if result.failure else 0

@@ -44,7 +44,8 @@ def run_privately(module: str, directory: Path) -> None:
     )
     root = Path(__file__).resolve().parents[2]
     words = private([sys.executable, "-P", "-c", code, str(root), str(directory)])
-    if subprocess.run(words, check=False).returncode:
+    # The namespaces end with this process, even if it is killed.
+    if subprocess.run(["setpriv", "--pdeathsig", "KILL", *words], check=False).returncode:
         raise Unavailable("the run ended without a result")
 
 

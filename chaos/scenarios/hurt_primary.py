@@ -3,18 +3,20 @@
 A round:
 
     warm up      writers run against the whole cluster for a moment
-    choose       a primary with a replica, by the seed; prove which process it is
+    choose       the primary of the shard that the seed has chosen; prove which process it is
     hurt         SIGKILL, or SIGSTOP and after a while SIGCONT, or CLUSTER FAILOVER at its best replica
     heal         wait until the cluster is healthy again: promoted, restarted or thawed, in sync
     settle       a moment more, so that an outage at the very end of the healing is fully measured
     check        read back every write that was acknowledged this round
 
-Victims are chosen among primaries in slot order, so the same seed picks the same shards in every run.
+The same seed picks the same shards in every run. `prepare` does all that can refuse, and changes nothing.
 """
 
 import random
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from bisect import bisect
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
@@ -22,18 +24,21 @@ import trio
 
 from chaos.checkers.gaps import Gap, longest_gap, tally
 from chaos.checkers.losses import Loss
-from chaos.faults.processes import Refused, Target, freeze, kill, prove, thaw
+from chaos.faults.hand import hand_on, prove_all
+from chaos.faults.processes import Refused
+from chaos.places.local import ThisMachine
+from chaos.places.place import Place
+from chaos.scenarios.timings import Timings
 from chaos.scenarios.watch import (
     POLL_TIMEOUT_MS,
     CannotBegin,
     NotWhole,
+    Subject,
     Timeouts,
-    Way,
+    examine,
+    owner_of,
     poll,
     read_back,
-    wait_whole,
-    way_in,
-    whole_at_start,
     writing,
 )
 from chaos.workloads.history import History, Write
@@ -67,6 +72,7 @@ class Plan:
     outages of nodes that are silent instead of refusing.
     warm_up_ms, settle_ms: see the round above. Gaps during settle_ms count too.
     durability: the write-durability that every node must have; '' accepts any.
+    max_gap_ms: in place of the bound that the cluster's parameters give.
     """
 
     entry: Address
@@ -80,6 +86,8 @@ class Plan:
     warm_up_ms: float = 1_000.0
     settle_ms: float = 500.0
     durability: str = ""
+    max_gap_ms: float | None = None
+    place: Place = field(default_factory=ThisMachine)
 
     def __post_init__(self) -> None:
         if not 1 <= self.rounds <= 1_000:
@@ -98,16 +106,15 @@ class RoundResult:
     victim: Address
     pid: int
     slot_count: int
+    replica_ids: frozenset[str]
     replica_lag_bytes: int  # of the victim's best replica, just before the fault
-    promoted: (
-        Address | None
-    )  # the final owner of the victim's slots; the victim itself if there was no failover
+    promoted: Address | None  # the final owner of the slots; `victim` if there was no failover
     healed_ms: float | None  # from the fault until the cluster was healthy; None if it never was
     victim_gap: Gap  # longest stretch without an acknowledged write in the victim's slots
     other_gap: Gap  # the same for the worst of the other shards
     hurt_ms: float  # when the fault was injected
     counts: dict[WriteOutcome, int]
-    losses: tuple[Loss, ...]
+    losses: tuple[Loss, ...]  # of its writes, whichever check has found them
     false_refusals: tuple[Write, ...]
     unread: str  # why the check could not run; '' if it ran
 
@@ -117,6 +124,8 @@ class Result:
     """What the run showed. `ended_early` says why fewer rounds were made than planned."""
 
     plan: Plan
+    timings: Timings
+    names: Mapping[Address, str]  # as the place calls the victims and their successors
     rounds: tuple[RoundResult, ...]
     losses: tuple[Loss, ...]  # from all checks, including the final one over all rounds
     false_refusals: tuple[Write, ...]
@@ -125,37 +134,25 @@ class Result:
     ended_early: str = ""
 
 
-def slot_groups(view: ClusterView) -> list[SlotGroup]:
-    """The slots of each primary, in slot order."""
-    ranges = next(iter(view.nodes.values())).ranges
-    slots: dict[Address, set[int]] = {}
-    for each in ranges:
-        slots.setdefault(each.primary, set()).update(range(each.first, each.last + 1))
-    return [
-        SlotGroup(index, address, frozenset(held))
-        for index, (address, held) in enumerate(sorted(slots.items(), key=lambda item: min(item[1])))
-    ]
+@dataclass(frozen=True, slots=True)
+class Victim:
+    """The shard of one round. Its primary is hurt, whichever of `members` that is by then.
 
-
-def choose_victim(view: ClusterView, rng: random.Random) -> NodeLine:
-    """A primary that has a replica with its link up.
-
-    Raises:
-        CannotBegin: there is none; killing a primary without a replica measures only the restart.
+    Attributes:
+        members: the primary at the start comes first.
     """
-    candidates = [line for line in view.primaries() if lag_bytes(view, line) is not None]
-    if not candidates:
-        raise CannotBegin(
-            "no primary has a replica in sync, so no failover is possible. Add replicas (`grapevine up"
-            " --replicas 1`)."
-        )
-    return candidates[rng.randrange(len(candidates))]
+
+    group: SlotGroup
+    members: tuple[NodeLine, ...]
 
 
-def lag_bytes(view: ClusterView, primary: NodeLine) -> int | None:
-    """How far its best replica with a link is behind `primary`; None when it has no such replica."""
-    best = best_replica(view, primary)
-    return None if best is None else best[0]
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """A plan that the cluster allows."""
+
+    plan: Plan
+    subject: Subject
+    victims: Sequence[Victim]
 
 
 def best_replica(view: ClusterView, primary: NodeLine) -> tuple[int, Address] | None:
@@ -169,65 +166,79 @@ def best_replica(view: ClusterView, primary: NodeLine) -> tuple[int, Address] | 
     return min(linked, default=None)
 
 
-def owner_of(view: ClusterView, slot: int) -> Address | None:
-    """The primary of `slot`, according to the first node that answered."""
-    for node in view.nodes.values():
-        return next((each.primary for each in node.ranges if each.first <= slot <= each.last), None)
-    return None
+async def prepare(plan: Plan, say: Callable[[str], None]) -> Prepared:
+    """Chooses the victims. It checks every shard that some seed could choose, so that all get one answer.
 
+    Raises:
+        CannotBegin: the cluster is unhealthy or refuses, or no primary has a replica.
+        Refused: the process of some member cannot be proven.
+        NoAnswer, BadView: plan.entry is not a member of a cluster.
+    """
+    subject = await examine(plan, say)
+    await _check_durability(plan, subject.way.members)
 
-async def check(plan: Plan, say: Callable[[str], None]) -> tuple[list[Address], ClusterView]:
-    """What `run` does before its first write. Returns the members and their view. Raises as `run`."""
-    addresses, view = await whole_at_start(plan.entry, plan.timeouts, say)
-    await _check_durability(plan, addresses)
-    choose_victim(view, random.Random(plan.seed))
-    return addresses, view
+    view, groups = subject.view, {each.primary: each for each in subject.groups}
+    shards = [
+        Victim(groups[line.address], (line, *view.replicas_of(line.id)))
+        for line in view.primaries()
+        if line.address in groups and best_replica(view, line)
+    ]
+    if not shards:  # killing a primary without a replica measures only the restart
+        raise CannotBegin(
+            "no primary has a replica in sync, so no failover is possible. Add replicas (`grapevine up"
+            " --replicas 1`)."
+        )
+
+    members = [line for each in shards for line in each.members]
+    if plan.fault is Fault.HAND_OVER:
+        for line in members:
+            await plan.place.name_of(line.address)
+            await _check_may_hand_over(line.address)
+    else:
+        await prove_all(members, plan.place)
+
+    rng = random.Random(plan.seed)
+    return Prepared(plan, subject, [shards[rng.randrange(len(shards))] for _ in range(plan.rounds)])
 
 
 async def run(plan: Plan, say: Callable[[str], None]) -> Result:
-    """Runs the scenario against a running cluster. `say` gets one line for each step.
+    """Runs the scenario against a running cluster. `say` gets one line for each step. Raises as `prepare`."""
+    return await perform(await prepare(plan, say), say, trio.CancelScope())
 
-    Raises:
-        CannotBegin: the cluster is unhealthy at the start, or no primary has a replica.
-        Refused: the first victim is not provably a process of this machine.
-        NotConnected, ConnectionLost, BadView: plan.entry is not a member of a cluster.
-    """
-    addresses, view = await check(plan, say)
-    way = await way_in(plan.entry, addresses, timeout_ms=1_000)
-    if way.endpoint is not None:
-        say(f"writes go through {way.endpoint}, which leads to the primary")
-    groups = slot_groups(view)
-    began = trio.current_time()
 
-    def clock_ms() -> float:
-        return (trio.current_time() - began) * 1000
+async def perform(prepared: Prepared, say: Callable[[str], None], stop: trio.CancelScope) -> Result:
+    """Makes the rounds. Cancelling `stop` ends them, and the writes are still checked. Raises NoWrites."""
+    plan, subject = prepared.plan, prepared.subject
+    rounds = _Rounds(plan, subject, say)
+    ended_early = "interrupted"
+    with stop:
+        async with writing(plan, subject.groups, subject.way, rounds.history, rounds.clock_ms):
+            ended_early = await rounds.make(prepared.victims)
 
-    rng = random.Random(plan.seed)
-    history = History()
-    rounds: list[RoundResult] = []
-    ended_early = ""
-    async with writing(plan, groups, way, history, clock_ms):
-        for number in range(1, plan.rounds + 1):
-            result, ended_early = await _round(number, plan, way, groups, rng, history, clock_ms, say)
-            if result is not None:
-                rounds.append(result)
-            if ended_early:
-                say(f"ends after round {number} of {plan.rounds}: {ended_early}")
-                break
     say("reading every acknowledged write back")
-    losses, refusals, unread = await read_back(way, list(history.since(0)), plan.timeouts, plan.op_timeout_ms)
-    known = {loss.write.key: loss for each in rounds for loss in each.losses} | {
-        loss.write.key: loss for loss in losses
-    }
+    writes = list(rounds.history.since(0))
+    losses, refusals, unread = await read_back(subject.way, writes, plan.timeouts, plan.op_timeout_ms)
+    earlier = (loss for each in rounds.results for loss in each.losses)
+    all_losses = tuple({loss.write.key: loss for loss in (*earlier, *losses)}.values())
+    all_refusals = (*(write for each in rounds.results for write in each.false_refusals), *refusals)
     return Result(
         plan=plan,
-        rounds=tuple(rounds),
-        losses=tuple(known.values()),
-        false_refusals=refusals,
+        timings=subject.timings,
+        names=rounds.names,
+        rounds=rounds.with_losses(all_losses),
+        losses=all_losses,
+        false_refusals=tuple({write.key: write for write in all_refusals}.values()),
         unread=unread,
-        acknowledged=tally(history.since(0))[WriteOutcome.ACKNOWLEDGED],
+        acknowledged=tally(writes)[WriteOutcome.ACKNOWLEDGED],
         ended_early=ended_early,
     )
+
+
+async def _check_may_hand_over(address: Address) -> None:
+    """A server checks the user's rights before it rejects an unknown option."""
+    reply = await call(address, "CLUSTER", "FAILOVER", "MAY-I")
+    if isinstance(reply, ErrorReply) and reply.code == "NOPERM":
+        raise CannotBegin(f"{address} refuses CLUSTER FAILOVER: {reply.text}")
 
 
 async def _check_durability(plan: Plan, addresses: Sequence[Address]) -> None:
@@ -248,101 +259,133 @@ async def _check_durability(plan: Plan, addresses: Sequence[Address]) -> None:
             )
 
 
-async def _round(
-    number: int,
-    plan: Plan,
-    way: Way,
-    groups: Sequence[SlotGroup],
-    rng: random.Random,
-    history: History,
-    clock_ms: Callable[[], float],
-    say: Callable[[str], None],
-) -> tuple[RoundResult | None, str]:
-    """Runs one round. Returns its result, and the reason to end the run early ('' to continue)."""
-    addresses, first_index, from_ms = way.members, len(history), clock_ms()
-    await trio.sleep(plan.warm_up_ms / 1000)
-    view = await poll(addresses)
-    try:
-        victim = choose_victim(view, rng)
-        target = prove(victim.address, view.nodes[victim.address].pid)
-    except (CannotBegin, Refused) as error:
-        if number == 1:
-            raise
-        return None, str(error)
-    lag, successor = best_replica(view, victim) or (0, None)
-    group = next(each for each in groups if victim.first_slot in each.slots)
-    say(
-        f"round {number} of {plan.rounds}: {plan.fault.value} {victim.address} "
-        f"(process {target.pid}, {victim.slot_count} slots)"
-    )
-    healed_ms, ended_early = None, ""
-    hurt_ms = clock_ms()
-    try:
-        hurt_ms = await _hurt(plan, target, successor, clock_ms)
-        killed = victim.address if plan.fault is Fault.KILL else None
-        view = await wait_whole(addresses, plan.timeouts, killed=killed, say=say)
-        healed_ms = clock_ms() - hurt_ms
-    except NotWhole as error:
-        ended_early = str(error)
-        view = await poll(addresses)
-    await trio.sleep(plan.settle_ms / 1000)
-    to_ms = clock_ms()
-    writes = list(history.since(first_index))
-    victim_gap = longest_gap(writes, group.index, from_ms, to_ms)
-    others = [longest_gap(writes, each.index, from_ms, to_ms) for each in groups if each.index != group.index]
-    losses, refusals, unread = await read_back(way, writes, plan.timeouts, plan.op_timeout_ms)
-    say(
-        f"round {number} of {plan.rounds}: {victim_gap.length_ms:.0f} ms without an acknowledged write, "
-        + ("not checked" if unread else f"{len(losses)} acknowledged writes missing")
-    )
-    result = RoundResult(
-        number=number,
-        victim=victim.address,
-        pid=target.pid,
-        slot_count=victim.slot_count,
-        replica_lag_bytes=lag,
-        promoted=owner_of(view, victim.first_slot),
-        healed_ms=healed_ms,
-        victim_gap=victim_gap,
-        other_gap=max(others, key=lambda gap: gap.length_ms, default=Gap(from_ms, from_ms)),
-        hurt_ms=hurt_ms,
-        counts=tally(writes),
-        losses=tuple(losses),
-        false_refusals=refusals,
-        unread=unread,
-    )
-    return result, ended_early
+class _Rounds:
+    """The rounds of one run, and what they have shown so far."""
 
+    def __init__(self, plan: Plan, subject: Subject, say: Callable[[str], None]) -> None:
+        self._plan, self._subject, self._say = plan, subject, say
+        self._began_s = trio.current_time()
+        self._starts_ms: list[float] = []
+        self.history = History()
+        self.results: list[RoundResult] = []
+        self.names: dict[Address, str] = {}
 
-async def _hurt(
-    plan: Plan, target: Target, successor: Address | None, clock_ms: Callable[[], float]
-) -> float:
-    """Injects the fault, and returns the time at which it began. A frozen process is always thawed.
+    def clock_ms(self) -> float:
+        return (trio.current_time() - self._began_s) * 1000
 
-    Raises:
-        NotWhole: the planned failover was refused, or did not happen.
-    """
-    # Yield first, so that no other task runs between the timestamp and the fault.
-    await trio.lowlevel.checkpoint()
-    hurt_ms = clock_ms()
-    match plan.fault:
-        case Fault.KILL:
-            kill(target)
-        case Fault.FREEZE:
-            freeze(target)
+    async def make(self, victims: Sequence[Victim]) -> str:
+        """Returns the reason for an early end, or ''."""
+        for number, victim in enumerate(victims, 1):
             try:
-                await trio.sleep(plan.freeze_ms / 1000)
-            finally:
-                thaw(target)
-        case Fault.HAND_OVER:
-            await _hand_over(successor, plan.timeouts.restart_ms)
-    return hurt_ms
+                await self._round(number, victim)
+            except (NotWhole, Refused) as error:
+                return str(error)
+        return ""
+
+    def with_losses(self, losses: Sequence[Loss]) -> tuple[RoundResult, ...]:
+        """The results, each with the losses among the writes from its start to the next one's."""
+        by_round: list[list[Loss]] = [[] for _ in self.results]
+        for loss in losses if self.results else ():
+            by_round[bisect(self._starts_ms, loss.write.ended_ms, 1, len(by_round)) - 1].append(loss)
+        return tuple(
+            replace(each, losses=tuple(own)) for each, own in zip(self.results, by_round, strict=True)
+        )
+
+    async def _round(self, number: int, victim: Victim) -> None:
+        """Raises NotWhole or Refused. A round that has hurt its victim has a result even then."""
+        plan, subject, title = self._plan, self._subject, f"round {number} of {self._plan.rounds}"
+        first_index, from_ms = len(self.history), self.clock_ms()
+        self._starts_ms.append(from_ms)
+        await trio.sleep(plan.warm_up_ms / 1000)
+
+        before = await poll(subject.way.members)
+        primary, lag_bytes, successor = _present_primary(before, victim)
+        self.names[primary.address] = name = await plan.place.name_of(primary.address)
+        self._say(f"{title}: {plan.fault.value} {name} ({primary.slot_count} slots)")
+
+        hurt_ms, trouble = await self._hurt_and_heal(primary, successor)
+        healed_ms = None if trouble else self.clock_ms() - hurt_ms
+        promoted = await self._owner_now(primary)
+        await trio.sleep(plan.settle_ms / 1000)
+
+        writes, to_ms = list(self.history.since(first_index)), self.clock_ms()
+        gaps = {each.index: longest_gap(writes, each.index, from_ms, to_ms) for each in subject.groups}
+        victim_gap = gaps.pop(victim.group.index)
+        losses, refusals, unread = await read_back(subject.way, writes, plan.timeouts, plan.op_timeout_ms)
+        self.results.append(
+            RoundResult(
+                number=number,
+                victim=primary.address,
+                pid=before.nodes[primary.address].pid,
+                slot_count=primary.slot_count,
+                replica_ids=frozenset(line.id for line in before.replicas_of(primary.id)),
+                replica_lag_bytes=lag_bytes,
+                promoted=promoted,
+                healed_ms=healed_ms,
+                victim_gap=victim_gap,
+                other_gap=max(gaps.values(), key=lambda gap: gap.length_ms, default=Gap(from_ms, from_ms)),
+                hurt_ms=hurt_ms,
+                counts=tally(writes),
+                losses=tuple(losses),
+                false_refusals=refusals,
+                unread=unread,
+            )
+        )
+        if trouble:
+            raise trouble
+
+    async def _hurt_and_heal(self, primary: NodeLine, successor: Address) -> tuple[float, NotWhole | None]:
+        """Returns the time of the fault, and why the cluster has not healed. Raises Refused."""
+        plan, subject = self._plan, self._subject
+        hurt_ms, killed_run = self.clock_ms(), ""
+        try:
+            if plan.fault is Fault.HAND_OVER:
+                await _hand_over(successor, plan.timeouts.restart_ms)
+            else:
+                async with hand_on(primary, plan.place) as hand:
+                    hurt_ms = self.clock_ms()
+                    if plan.fault is Fault.KILL:
+                        killed_run = hand.run_id
+                        await hand.kill()
+                    else:
+                        await hand.freeze(plan.freeze_ms)
+            await subject.heal(plan.timeouts, self._say, killed=primary.id if killed_run else "")
+        except NotWhole as error:
+            return hurt_ms, error
+
+        if any(node.info.get("run_id") == killed_run for node in subject.view.nodes.values()):
+            raise Refused(f"the order to kill {self.names[primary.address]} has not arrived")
+        return hurt_ms, None
+
+    async def _owner_now(self, former: NodeLine) -> Address | None:
+        """The primary of its slots. If that is still the same member, it has its former address here."""
+        view = await poll(self._subject.way.members)
+        owner = owner_of(view, former.first_slot)
+        if any((line.id, line.address) == (former.id, owner) for line in view.lines()):
+            return former.address
+        if owner is not None:
+            with suppress(Refused):  # its address names it then
+                self.names[owner] = await self._plan.place.name_of(owner)
+        return owner
 
 
-async def _hand_over(successor: Address | None, limit_ms: float) -> None:
+def _present_primary(view: ClusterView, victim: Victim) -> tuple[NodeLine, int, Address]:
+    """The shard's primary, and the lag and address of its best replica. Raises Refused."""
+    planned = {line.id for line in victim.members}
+    for line in view.primaries():
+        if (
+            line.id in planned
+            and line.first_slot in victim.group.slots
+            and (best := best_replica(view, line))
+        ):
+            return line, *best
+    raise Refused(
+        f"the shard of slot {min(victim.group.slots)} has no replica in sync, or a primary outside the plan"
+    )
+
+
+async def _hand_over(successor: Address, limit_ms: float) -> None:
     """Sends CLUSTER FAILOVER, and waits until the replica is primary. The reply alone does not prove it."""
-    if successor is None:
-        raise NotWhole("no replica to promote", ["the victim's replica has lost its link"])
     try:
         reply = await call(successor, "CLUSTER", "FAILOVER")
     except NoAnswer as error:

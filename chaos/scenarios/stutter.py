@@ -20,28 +20,29 @@ import trio
 
 from chaos.checkers.gaps import longest_gap, tally
 from chaos.checkers.losses import Loss
-from chaos.faults.processes import freeze, prove, thaw
-from chaos.scenarios.hurt_primary import owner_of, slot_groups
+from chaos.faults.hand import hand_on, prove_all
+from chaos.faults.processes import Refused
+from chaos.places.local import ThisMachine
+from chaos.scenarios.timings import Timings
 from chaos.scenarios.watch import (
     POLL_TIMEOUT_MS,
-    CannotBegin,
     NotWhole,
+    Subject,
     Timeouts,
+    examine,
+    owner_of,
     poll,
     read_back,
-    wait_whole,
-    way_in,
-    whole_at_start,
     writing,
 )
-from chaos.workloads.history import History
+from chaos.workloads.history import History, Write
 from chaos.workloads.writers import Load, SlotGroup
 from client.call import call
 from client.connection import NoAnswer, WriteOutcome
-from client.topology import Address, parse_info, whole_number
+from client.topology import Address, NodeLine, parse_info, whole_number
 
 FREEZE_MS_MIN: Final = 50.0
-BUSY: Final = "while True: pass"
+BUSY: Final = "import os, sys\nwhile os.getppid() == int(sys.argv[1]): sum(range(100_000))"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +54,7 @@ class Plan:
     freeze_ms: the longest freeze. Each is random, between FREEZE_MS_MIN and this.
     pause_ms: from the end of one freeze to the beginning of the next.
     busy: the number of CPU-bound processes; None for one per core.
+    max_gap_ms: in place of the bound that the cluster's parameters give.
     """
 
     entry: Address
@@ -64,6 +66,7 @@ class Plan:
     load: Load = field(default_factory=Load)
     timeouts: Timeouts = field(default_factory=Timeouts)
     op_timeout_ms: float = 2_000.0
+    max_gap_ms: float | None = None
 
     def __post_init__(self) -> None:
         if not 1 <= self.seconds <= 86_400:
@@ -81,6 +84,7 @@ class Result:
     """What the run showed. `failovers` describes each one: its time, slots, and old and new primary."""
 
     plan: Plan
+    timings: Timings
     freezes: int
     frozen_ms: float  # in all
     failovers: tuple[str, ...]
@@ -88,86 +92,133 @@ class Result:
     gap_ms: float  # the longest time without an acknowledged write in any one shard
     counts: dict[WriteOutcome, int]
     losses: tuple[Loss, ...]
+    false_refusals: tuple[Write, ...]
     unread: str
     ended_early: str = ""
 
 
-async def run(plan: Plan, say: Callable[[str], None]) -> Result:
-    """Runs the scenario against a running cluster. `say` gets one line for each step.
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """A plan that the cluster allows."""
+
+    plan: Plan
+    subject: Subject
+    victims: Sequence[NodeLine]
+
+
+async def prepare(plan: Plan, say: Callable[[str], None]) -> Prepared:
+    """Does all that can refuse, and changes nothing.
 
     Raises:
-        CannotBegin: the cluster is unhealthy at the start.
+        CannotBegin: the cluster is unhealthy, or refuses.
         Refused: a member is not provably a process of this machine.
-        NotConnected, ConnectionLost, BadView: plan.entry is not a member of a cluster.
+        NoAnswer, BadView: plan.entry is not a member of a cluster.
     """
-    addresses, view = await whole_at_start(plan.entry, plan.timeouts, say)
-    way = await way_in(plan.entry, addresses, timeout_ms=1_000)
-    groups = slot_groups(view)
-    targets = [prove(address, view.nodes[address].pid) for address in addresses]
-    epoch_before = await _epoch(addresses)
-    began = trio.current_time()
+    subject = await examine(plan, say)
+    lines = {line.id: line for line in subject.view.lines()}
+    victims = [lines[node.id] for node in subject.view.nodes.values()]
+    await prove_all(victims, ThisMachine())
+    return Prepared(plan, subject, victims)
 
-    def clock_ms() -> float:
-        return (trio.current_time() - began) * 1000
 
-    rng = random.Random(plan.seed)
-    history = History()
-    owners = [group.primary for group in groups]
-    failovers: list[str] = []
-    freezes, frozen_ms = 0, 0.0
-    async with (
-        busy_cores(os.cpu_count() or 1 if plan.busy is None else plan.busy),
-        writing(plan, groups, way, history, clock_ms),
-    ):
-        from_ms = clock_ms()
-        while clock_ms() - from_ms < plan.seconds * 1000:
-            await trio.sleep(plan.pause_ms / 1000)
-            target = targets[rng.randrange(len(targets))]
-            still_ms = rng.uniform(FREEZE_MS_MIN, plan.freeze_ms)
-            freeze(target)
-            try:
-                await trio.sleep(still_ms / 1000)
-            finally:
-                thaw(target)
-            freezes, frozen_ms = freezes + 1, frozen_ms + still_ms
-            for text in await _moved(addresses, groups, owners):
-                failovers.append(
-                    f"after {clock_ms() / 1000:.1f} s, {target.address} frozen for {still_ms:.0f} ms: {text}"
-                )
-                say(f"failover {failovers[-1]}")
-            if freezes % 50 == 0:
-                say(f"{clock_ms() / 1000:.0f} s: {freezes} freezes, {len(failovers)} failovers")
-        to_ms = clock_ms()
-    ended_early = ""
+async def run(plan: Plan, say: Callable[[str], None]) -> Result:
+    """Runs the scenario against a running cluster. `say` gets one line for each step. Raises as `prepare`."""
+    return await perform(await prepare(plan, say), say, trio.CancelScope())
+
+
+async def perform(prepared: Prepared, say: Callable[[str], None], stop: trio.CancelScope) -> Result:
+    """Makes the freezes. Cancelling `stop` ends them, and the writes are still checked. Raises NoWrites."""
+    plan, subject = prepared.plan, prepared.subject
+    epoch_before = await _epoch(subject.way.members) or 0
+    freezes, history = _Freezes(prepared, say), History()
+
+    ended_early = "interrupted"
+    with stop:
+        async with (
+            busy_cores(os.cpu_count() or 1 if plan.busy is None else plan.busy),
+            writing(plan, subject.groups, subject.way, history, freezes.clock_ms),
+        ):
+            ended_early = await freezes.make()
+
     try:
-        await wait_whole(addresses, plan.timeouts, say=say)
+        await subject.heal(plan.timeouts, say)
     except NotWhole as error:
         ended_early = str(error)
     writes = list(history.since(0))
-    losses, _, unread = await read_back(way, writes, plan.timeouts, plan.op_timeout_ms)
+    losses, refusals, unread = await read_back(subject.way, writes, plan.timeouts, plan.op_timeout_ms)
+    gaps = (longest_gap(writes, each.index, freezes.from_ms, freezes.to_ms) for each in subject.groups)
     return Result(
         plan=plan,
-        freezes=freezes,
-        frozen_ms=frozen_ms,
-        failovers=tuple(failovers),
-        epochs=(epoch_before, await _epoch(addresses)),
-        gap_ms=max(longest_gap(writes, group.index, from_ms, to_ms).length_ms for group in groups),
+        timings=subject.timings,
+        freezes=freezes.count,
+        frozen_ms=freezes.frozen_ms,
+        failovers=tuple(freezes.failovers),
+        epochs=(epoch_before, await _epoch(subject.way.members) or epoch_before),
+        gap_ms=max(gap.length_ms for gap in gaps),
         counts=tally(writes),
         losses=tuple(losses),
+        false_refusals=refusals,
         unread=unread,
         ended_early=ended_early,
     )
 
 
+class _Freezes:
+    """The freezes of one run, and what they have shown so far."""
+
+    def __init__(self, prepared: Prepared, say: Callable[[str], None]) -> None:
+        self._prepared, self._say = prepared, say
+        self._began_s = trio.current_time()
+        self.count = 0
+        self.frozen_ms = self.from_ms = self.to_ms = 0.0
+        self.failovers: list[str] = []
+
+    def clock_ms(self) -> float:
+        return (trio.current_time() - self._began_s) * 1000
+
+    async def make(self) -> str:
+        """Returns the reason for an early end, or ''."""
+        plan, subject, victims = self._prepared.plan, self._prepared.subject, self._prepared.victims
+        rng, owners = random.Random(plan.seed), [group.primary for group in subject.groups]
+        self.from_ms = self.to_ms = self.clock_ms()
+
+        while self.to_ms - self.from_ms < plan.seconds * 1000:
+            next_s = trio.current_time() + plan.pause_ms / 1000
+            victim, still_ms = (
+                victims[rng.randrange(len(victims))],
+                rng.uniform(FREEZE_MS_MIN, plan.freeze_ms),
+            )
+            try:
+                async with hand_on(victim, ThisMachine()) as hand:
+                    await trio.sleep_until(next_s)
+                    await hand.freeze(still_ms)
+            except Refused as error:
+                return str(error)
+            self.count, self.frozen_ms = self.count + 1, self.frozen_ms + still_ms
+
+            moved = await _moved(subject.way.members, subject.groups, owners)
+            self.to_ms = self.clock_ms()
+            when = f"after {self.to_ms / 1000:.1f} s"
+            self.failovers += [
+                f"{when}, {victim.address} frozen for {still_ms:.0f} ms: {each}" for each in moved
+            ]
+            if moved or self.count % 50 == 0:
+                self._say(f"{when}: {self.count} freezes, {len(self.failovers)} failovers")
+        return ""
+
+
 @asynccontextmanager
 async def busy_cores(count: int) -> AsyncGenerator[None]:
-    """Runs `count` CPU-bound processes during the block."""
+    """Runs `count` CPU-bound processes during the block. They also end if this one is killed."""
     processes: list[trio.Process] = []
     try:
         for _ in range(count):
             processes.append(
                 await trio.lowlevel.open_process(
-                    [sys.executable, "-I", "-c", BUSY], stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL
+                    [sys.executable, "-I", "-c", BUSY, str(os.getpid())],
+                    stdin=DEVNULL,
+                    stdout=DEVNULL,
+                    stderr=DEVNULL,
                 )
             )
         yield
@@ -193,12 +244,8 @@ async def _moved(
     return found
 
 
-async def _epoch(addresses: Sequence[Address]) -> int:
-    """The highest current epoch that any member knows of.
-
-    Raises:
-        CannotBegin: no member answers.
-    """
+async def _epoch(addresses: Sequence[Address]) -> int | None:
+    """The highest current epoch that any member knows of; None if none answers."""
     epochs = []
     for address in addresses:
         try:
@@ -206,6 +253,4 @@ async def _epoch(addresses: Sequence[Address]) -> int:
         except NoAnswer:
             continue
         epochs.append(whole_number(info, "cluster_current_epoch", address))
-    if not epochs:
-        raise CannotBegin("no member answers CLUSTER INFO")
-    return max(epochs)
+    return max(epochs, default=None)

@@ -6,16 +6,17 @@ damage.
 
 import random
 import re
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
 import trio
 
 from chaos.checkers.losses import Loss, ghosts, missing_writes
+from chaos.scenarios.timings import Timings, timings_of
 from chaos.workloads.history import History, Write
-from chaos.workloads.writers import Load, SlotGroup, write_steadily
+from chaos.workloads.writers import Load, SlotGroup, tags_for, write_steadily
 from client.call import connect
 from client.connection import ClusterClient, EndpointClient, WriteOutcome
 from client.inspection.cluster_view import ClusterView
@@ -23,10 +24,14 @@ from client.inspection.databases import selection_of
 from client.inspection.health import CONVERGENCE, MEMBER_STATES, judge
 from client.inspection.member_health import ProblemKind
 from client.inspection.node_view import call_as_tool, observe_all
-from client.topology import Address, parse_nodes
+from client.resp import ErrorReply, encode_command
+from client.topology import Address, NodeLine, parse_nodes
+from node.engine.structures.whole_databases import home_of
 
 POLL_INTERVAL_S: Final = 0.2
 POLL_TIMEOUT_MS: Final = 1_000  # a frozen node delays each poll, and so the measured recovery, by this much
+ASK_TIMEOUT_MS: Final = 5_000
+REDIRECT_PROBES: Final = 16
 NOT_HEALED: Final = (
     MEMBER_STATES - {ProblemKind.NOT_SERVING, ProblemKind.NO_SLOTS} | CONVERGENCE | {ProblemKind.NO_ANSWER}
 )
@@ -34,6 +39,10 @@ NOT_HEALED: Final = (
 
 class CannotBegin(Exception):
     """The cluster's state does not allow this scenario. No fault was injected."""
+
+
+class NoWrites(Exception):
+    """A shard has acknowledged none of the first writes. Others may have."""
 
 
 class NotWhole(Exception):
@@ -75,9 +84,14 @@ async def members(entry: Address, timeout_ms: float) -> list[Address]:
     Raises:
         NotConnected, ConnectionLost, BadView: `entry` is not a reachable cluster member.
     """
+    return [line.address for line in await _member_lines(entry, timeout_ms)]
+
+
+async def _member_lines(entry: Address, timeout_ms: float) -> list[NodeLine]:
     lines = parse_nodes(await call_as_tool(entry, "CLUSTER", "NODES", timeout_ms=timeout_ms), entry)
     owners = {line.id for line in lines if line.slot_count}
-    return sorted(line.address for line in lines if line.id in owners or line.primary_id in owners)
+    holders = (line for line in lines if line.id in owners or line.primary_id in owners)
+    return sorted(holders, key=lambda line: line.address)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,10 +100,12 @@ class Way:
 
     Attributes:
         endpoint: a router's port that forwards to the primary; None: writers connect to `members` directly.
+        only_slot: the slot of all keys, if database 0 is whole.
     """
 
     members: tuple[Address, ...]
     endpoint: Address | None = None
+    only_slot: int | None = None
 
     def connect(self, op_timeout_ms: float) -> ClusterClient:
         if self.endpoint is not None:
@@ -107,8 +123,14 @@ async def way_in(entry: Address, members: Sequence[Address], timeout_ms: float) 
     itself = any("myself" in line.flags and line.address.port == entry.port for line in lines)
     async with connect(entry, timeout_ms) as connection:
         now = await selection_of(connection)
-    needs_proxy = now is not None and now.layout is not None and now.layout.is_whole(0)
-    return Way(tuple(members), None if itself and not needs_proxy else entry)
+        probes = [encode_command("GET", f"chaos:{number}") for number in range(REDIRECT_PROBES)]
+        replies = await connection.pipeline(probes)
+
+    if now is not None and now.layout is not None and now.layout.is_whole(0):
+        return Way(tuple(members), entry, home_of(0))
+    # A load balancer or a forwarded port has another number than the member behind it.
+    redirects = any(isinstance(each, ErrorReply) and each.code == "MOVED" for each in replies)
+    return Way(tuple(members), None if itself or redirects else entry)
 
 
 async def poll(addresses: Sequence[Address]) -> ClusterView:
@@ -116,50 +138,43 @@ async def poll(addresses: Sequence[Address]) -> ClusterView:
     return ClusterView.of(await observe_all(addresses, POLL_TIMEOUT_MS))
 
 
-async def whole_at_start(
-    entry: Address, timeouts: Timeouts, say: Callable[[str], None]
-) -> tuple[list[Address], ClusterView]:
-    """The members and their view, once the cluster is healthy. Raises CannotBegin, or as `members`."""
-    addresses = await members(entry, timeout_ms=1_000)
-    if not addresses:
-        raise CannotBegin(f"the cluster at {entry} serves no slots yet; create it first")
-    try:
-        return addresses, await wait_whole(addresses, timeouts, say=say)
-    except NotWhole as error:
-        raise CannotBegin(str(error)) from None
-
-
 async def wait_whole(
     addresses: Sequence[Address],
     timeouts: Timeouts,
     *,
-    killed: Address | None = None,
+    ids: Sequence[str] = (),
+    killed: str = "",
     say: Callable[[str], None] = lambda _: None,
 ) -> ClusterView:
     """Polls until the cluster is healthy, and returns that view.
 
     Args:
-        killed: a node whose process was killed; if it never answers within timeouts.restart_ms, we give up.
+        ids: those of the members at `addresses`. With them, a member is followed to a new address.
+        killed: the id of a killed node; if it never answers within timeouts.restart_ms, we give up.
         say: gets the first remaining problem, whenever it changes.
     Raises:
         NobodyRestarted, NotWhole: with the last reasons.
     """
     began = trio.current_time()
     offsets: dict[Address, int] = {}
-    returned = killed is None
+    returned = not killed
     last_reported = ""
     while True:
         views = await observe_all(addresses, POLL_TIMEOUT_MS)
         view = ClusterView.of(views)
         reasons = [each.text for each in judge(views, NOT_HEALED, offsets_before=offsets)]
+        if ids and (moved := relocated(addresses, ids, view)) != list(addresses):
+            addresses, reasons = moved, [*reasons, "a member has another address"]
         if not reasons:
             return view
+
         offsets = {address: node.offset for address, node in view.nodes.items()}
-        returned = returned or killed in view.nodes
+        returned = returned or any(node.id == killed for node in view.nodes.values())
         waited_ms = (trio.current_time() - began) * 1000
         if not returned and waited_ms >= timeouts.restart_ms:
             raise NobodyRestarted(
-                f"nothing restarted the killed node {killed} within {timeouts.restart_ms / 1000:.0f} s",
+                f"nothing restarted the killed node {addresses[ids.index(killed)]} within"
+                f" {timeouts.restart_ms / 1000:.0f} s",
                 reasons,
             )
         if waited_ms >= timeouts.whole_ms:
@@ -172,9 +187,44 @@ async def wait_whole(
         await trio.sleep(POLL_INTERVAL_S)
 
 
+def relocated(addresses: Sequence[Address], ids: Sequence[str], view: ClusterView) -> list[Address]:
+    """Where to ask each member next. The others may know a new address of one that has not answered."""
+
+    def address_of(member_id: str, last: Address) -> Address:
+        if last in view.nodes and view.nodes[last].id == member_id:
+            return last
+        listed = (line for node in view.nodes.values() for line in node.lines if line.id == member_id)
+        return next((line.address for line in listed if line.address != last), last)
+
+    return [address_of(*each) for each in zip(ids, addresses, strict=True)]
+
+
+def slot_groups(view: ClusterView) -> list[SlotGroup]:
+    """The slots of each primary, in slot order."""
+    ranges = next(iter(view.nodes.values())).ranges
+    slots: dict[Address, set[int]] = {}
+    for each in ranges:
+        slots.setdefault(each.primary, set()).update(range(each.first, each.last + 1))
+    return [
+        SlotGroup(index, address, frozenset(held))
+        for index, (address, held) in enumerate(sorted(slots.items(), key=lambda item: min(item[1])))
+    ]
+
+
+def owner_of(view: ClusterView, slot: int) -> Address | None:
+    """The primary of `slot`, according to the first node that answered."""
+    for node in view.nodes.values():
+        return next((each.primary for each in node.ranges if each.first <= slot <= each.last), None)
+    return None
+
+
 class Writes(Protocol):
     """The fields of a plan that configure its writers."""
 
+    @property
+    def entry(self) -> Address: ...
+    @property
+    def max_gap_ms(self) -> float | None: ...
     @property
     def seed(self) -> int: ...
     @property
@@ -183,6 +233,77 @@ class Writes(Protocol):
     def timeouts(self) -> Timeouts: ...
     @property
     def op_timeout_ms(self) -> float: ...
+
+
+@dataclass(slots=True)
+class Subject:
+    """The cluster under test.
+
+    Attributes:
+        view: from the last time that it was healthy.
+        groups: the shards that get writes.
+    """
+
+    view: ClusterView
+    way: Way
+    groups: Sequence[SlotGroup]
+    timings: Timings
+
+    async def heal(self, timeouts: Timeouts, say: Callable[[str], None], *, killed: str = "") -> None:
+        """Waits until it is healthy, and notes where its members are by then. Raises NotWhole."""
+        ids = [node.id for node in self.view.nodes.values()]
+        self.view = await wait_whole(self.way.members, timeouts, ids=ids, killed=killed, say=say)
+        self.way = replace(self.way, members=tuple(self.view.nodes))
+
+
+async def examine(plan: Writes, say: Callable[[str], None]) -> Subject:
+    """The checks with which every scenario begins. They change nothing.
+
+    Raises:
+        CannotBegin: the cluster is out of reach or unhealthy, or would refuse the writes.
+        NoAnswer, BadView: plan.entry is not a member of a cluster.
+    """
+    view = await _whole_at_start(plan.entry, plan.timeouts, say)
+    way = await way_in(plan.entry, list(view.nodes), ASK_TIMEOUT_MS)
+    groups = [each for each in slot_groups(view) if way.only_slot is None or way.only_slot in each.slots]
+    await _check_writable(way, groups)
+    return Subject(view, way, groups, await timings_of(view, plan.op_timeout_ms, plan.max_gap_ms))
+
+
+async def _whole_at_start(entry: Address, timeouts: Timeouts, say: Callable[[str], None]) -> ClusterView:
+    lines = await _member_lines(entry, ASK_TIMEOUT_MS)
+    if not lines:
+        raise CannotBegin(f"the cluster at {entry} serves no slots yet; create it first")
+    addresses, ids = [line.address for line in lines], [line.id for line in lines]
+
+    # Behind a forwarded port, the members' addresses may lead nowhere, or to another cluster.
+    views = await observe_all(addresses, ASK_TIMEOUT_MS)
+    if not any(node.id in ids for node in ClusterView.of(views).nodes.values()):
+        first = views[addresses[0]]
+        reason = first if isinstance(first, str) else f"another server is at {addresses[0]}"
+        raise CannotBegin(
+            f"{entry} answers, but none of its nodes does ({reason}). The harness must reach each node:"
+            " run it in their network, or for pods add --kubernetes NAME"
+        )
+
+    try:
+        view = await wait_whole(addresses, timeouts, ids=ids, say=say)
+    except NotWhole as error:
+        raise CannotBegin(str(error)) from None
+    if strangers := [str(address) for address, node in view.nodes.items() if node.id not in ids]:
+        raise CannotBegin(f"a member of another cluster is at {', '.join(strangers)}")
+    return view
+
+
+async def _check_writable(way: Way, groups: Iterable[SlotGroup]) -> None:
+    """SET XX of a key that does not exist meets all that refuses a write, and writes nothing."""
+    rng = random.SystemRandom()
+    async with way.connect(ASK_TIMEOUT_MS) as client:
+        for (tag,) in tags_for(list(groups), rng, wanted=1):
+            key = b"chaos:{%b}:probe" % tag
+            result = await client.write("SET", key, "", "XX", key=key)
+            if result.outcome is not WriteOutcome.ACKNOWLEDGED:
+                raise CannotBegin(f"the cluster takes no write to keys such as chaos:*: {result.detail}")
 
 
 @asynccontextmanager
@@ -196,7 +317,7 @@ async def writing(
     """Runs writers on every shard during the block, which begins once each shard has acknowledged a write.
 
     Raises:
-        CannotBegin: some shard acknowledges none within timeouts.whole_ms.
+        NoWrites: some shard acknowledges none within timeouts.whole_ms.
     """
     async with trio.open_nursery() as nursery:
 
@@ -218,7 +339,7 @@ async def writing(
         with trio.move_on_after(plan.timeouts.whole_ms / 1000) as first_writes:
             await nursery.start(writers)
         if first_writes.cancelled_caught:
-            raise CannotBegin("some shard acknowledges no write at all")
+            raise NoWrites("some shard acknowledges no write at all")
         yield
         nursery.cancel_scope.cancel()
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import argparse
 import json
 import math
-import signal
+import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -21,6 +21,7 @@ from typing import Final
 import trio
 
 from chaos.launching import ServerFailed, launched
+from chaos.signals import cancel_in_turn, handled_by
 from chaos.soak.load import SoakLoad
 from chaos.soak.plot import plot
 from chaos.soak.sampler import Sampler
@@ -72,6 +73,7 @@ def main(argv: Sequence[str]) -> int:
     """Runs `grapevine chaos soak` with the words after `soak`; returns the exit status."""
     options = build_parser().parse_args(argv)
     directory = options.dir.absolute() / "cluster"
+    created = [each for each in (directory, *directory.parents) if not each.exists()]
     try:
         directory.mkdir(parents=True)
     except OSError as error:
@@ -83,12 +85,19 @@ def main(argv: Sequence[str]) -> int:
     for setting in (*SETTINGS, f"http-port={ports[NODES + 1]}", *options.set):
         words += ["--set", setting]
 
-    status = None
+    # A start or a stop that was broken off would leave the detached cluster running.
+    status, signals = None, list[int]()
     try:
-        with launched(directory, words, force=True):
-            status = trio.run(_soak, directory, [Address(LOCAL_HOST, port) for port in ports], options)
+        with handled_by(lambda number, _: signals.append(number)), launched(directory, words, force=True):
+            addresses = [Address(LOCAL_HOST, port) for port in ports]
+            status = 3 if signals else trio.run(_soak, directory, addresses, options)
     except ServerFailed as error:
+        if status is None and signals:
+            return 3
         if status is None:
+            shutil.rmtree(directory)
+            for parent in created[1:]:
+                parent.rmdir()
             return _refuse(f"the cluster does not start: {error}")
         _say(str(error))  # the verdict stands
     return status
@@ -109,7 +118,7 @@ async def _soak(directory: Path, addresses: list[Address], options: argparse.Nam
     finished = False
     try:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_cancel_on_signal, nursery.cancel_scope)
+            await nursery.start(cancel_in_turn, [nursery.cancel_scope])
             nursery.start_soon(load.run)
             await _measure(sampler, duration_s, directory.parent)
             finished = True
@@ -149,12 +158,6 @@ async def _measure(sampler: Sampler, duration_s: float, results: Path) -> None:
         if number == count or number % max(1, count // 60) == 0:
             await trio.Path(results / "soak.svg").write_text(plot(sampler.series, minutes))
             await trio.Path(results / "soak.json").write_text(json.dumps(sampler.series))
-
-
-async def _cancel_on_signal(scope: trio.CancelScope) -> None:
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
-        await anext(signals)
-    scope.cancel("interrupted")
 
 
 def _say(text: str) -> None:

@@ -5,14 +5,13 @@ import socket
 import pytest
 
 from chaos.cli import main
-from chaos.scenarios import hurt_primary
-from chaos.workloads.history import HistoryFull
 
 
 @pytest.mark.parametrize(
     ("words", "text"),
     [
-        (["--port", "7000", "--host", "192.0.2.1"], "only into nodes on this machine's loopback"),
+        (["-f", "no-such-file.toml"], "no-such-file.toml"),
+        (["--port", "7000", "--max-gap-ms", "0"], "--max-gap-ms 0: more than 0"),
         (["--dir", "no-such-directory"], "there is no cluster in"),
         (["--port", "0"], "between 1 and 65535"),
         (["--port", "7000", "--rounds", "0"], "rounds=0"),
@@ -26,13 +25,29 @@ def test_refused(words: list[str], text: str, capsys: pytest.CaptureFixture[str]
 
 
 @pytest.mark.parametrize(
-    "words", [[], ["no-such"], ["kill-primary"], ["kill-primary", "--port", "1", "--peer", "redis"]]
+    "words",
+    [
+        [],
+        ["no-such"],
+        ["kill-primary"],
+        ["kill-primary", "--port", "1", "--peer", "redis"],
+        ["kill-primary", "--dir", "a", "-f", "b.toml"],
+        ["kill-primary", "--dir", "a", "--namespace", "b"],
+        ["kill-primary", "--kubernetes", ""],
+        ["stutter", "--kubernetes", "cache"],
+    ],
 )
 def test_usage(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(words)
     assert ended.value.code == 2
     assert "--help" in capsys.readouterr().err
+
+
+def test_lifecycle_refuses_an_unknown_parameter(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main(["lifecycle", "--set", "no-such=1"])
+    assert "there is no parameter 'no-such'" in capsys.readouterr().err
 
 
 def test_a_freeze_has_bounds(capsys: pytest.CaptureFixture[str]) -> None:
@@ -62,17 +77,3 @@ def test_nobody_there(capsys: pytest.CaptureFixture[str]) -> None:
     captured = capsys.readouterr()
     assert captured.out.startswith("seed 5 ")
     assert f"127.0.0.1:{port}: Connection refused" in captured.err
-
-
-@pytest.mark.parametrize(
-    ("error", "text"), [(HistoryFull("too many"), "too many"), (KeyboardInterrupt(), "interrupted")]
-)
-def test_a_run_that_breaks_off_reports_neither_a_loss_nor_an_untouched_cluster(
-    monkeypatch, capsys, error, text
-):
-    async def run(*_):
-        raise BaseExceptionGroup("of the writers", [error])
-
-    monkeypatch.setattr(hurt_primary, "run", run)
-    assert main(["kill-primary", "--port", "7000"]) == 3
-    assert capsys.readouterr().err == f"grapevine chaos: {text}\n"

@@ -101,8 +101,9 @@ async def test_a_planted_loss_is_reported(tmp_path: Path) -> None:
     struck = trio.Event()
 
     def tell(line: str) -> None:
-        reported.append(line)
-        struck.set()
+        if line.startswith("round 1"):
+            reported.append(line)
+            struck.set()
 
     async with redis_cluster(tmp_path, options) as addresses, trio.open_nursery() as nursery:
 
@@ -123,6 +124,8 @@ async def test_a_planted_loss_is_reported(tmp_path: Path) -> None:
     assert len(deleted) == 4
     assert deleted <= {loss.write.key for loss in result.losses}
     assert "missing: chaos:{" in text_of(result)
+    assert result.rounds[0].losses == result.losses
+    assert deleted <= {key.encode() for key in as_json(result)["missing_keys"]}
 
 
 async def test_refuses_a_cluster_without_replicas(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.faults.processes import Refused, Target, freeze, kill, listening_inodes, prove, thaw
+from chaos.faults.processes import Refused, Target, freeze, kill, prove, thaw
 from client.topology import Address, is_loopback
 
 LISTENER = """
@@ -43,18 +43,6 @@ def test_loopback(host: str, loopback: bool) -> None:
     assert is_loopback(host) is loopback
 
 
-def test_table_of_sockets() -> None:
-    table = (
-        "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"
-        "   0: 0100007F:1B58 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 81923 1\n"
-        "   1: 0100007F:1B58 0100007F:D431 01 00000000:00000000 00:00000000 00000000  1000        0 81999 1\n"
-        "   2: 0100007F:1B59 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 81924 1\n"
-    )
-    assert listening_inodes(table, 7000) == {"81923"}
-    assert listening_inodes(table, 7001) == {"81924"}
-    assert listening_inodes(table, 7002) == set()
-
-
 def test_refuses_other_machines() -> None:
     with pytest.raises(Refused, match="not a loopback address"):
         prove(Address("192.0.2.7", 7000), os.getpid())
@@ -75,11 +63,11 @@ def test_refuses_a_process_that_does_not_hold_the_socket(
             prove(address, listener[0].pid)
 
 
-def test_refuses_a_port_nobody_listens_on() -> None:
+def test_refuses_a_port_nobody_listens_on(listener: tuple[subprocess.Popen[str], Address]) -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
-        with pytest.raises(Refused, match="no process of this machine listens"):
-            prove(Address("127.0.0.1", bound.getsockname()[1]), 2)
+        with pytest.raises(Refused, match="does not listen on port"):
+            prove(Address("127.0.0.1", bound.getsockname()[1]), listener[0].pid)
 
 
 @pytest.mark.slow

@@ -51,3 +51,10 @@ def test_a_short_run_measures_every_process(tmp_path):
     assert len(ElementTree.parse(tmp_path / "soak.svg").findall(".//{*}polyline")) == 25
     again = grapevine("chaos", "soak", "--dir", str(tmp_path))
     assert (again.returncode, "Choose another --dir" in again.stderr) == (2, True)
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_a_refused_run_leaves_no_directory(tmp_path):
+    run = grapevine("chaos", "soak", "--dir", str(tmp_path / "a/b"), "--set", "no-such=1")
+    assert (run.returncode, list(tmp_path.iterdir())) == (2, []), run.stderr

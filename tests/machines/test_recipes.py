@@ -10,6 +10,7 @@ ELSEWHERE = {
     ("elasticache-api", "In Kubernetes"): "tests/kubernetes takes the same steps with its own names",
     ("monitoring", "Alerts"): "it needs a Kubernetes with the Prometheus Operator",
     ("chaos", "Fault injection"): "it takes over ten minutes; tests/chaos runs short rounds",
+    ("chaos", "In Kubernetes"): "tests/kubernetes/test_chaos.py takes the same steps with its own names",
     ("chaos", "Hiccups, beside Valkey"): "it takes ten minutes; tests/chaos runs a short round",
     ("compression", "See whether it pays"): "tests/cluster/test_compression.py runs `advise`",
     ("compression", "Turn it on"): "tests/cluster/test_compression.py runs this command",
