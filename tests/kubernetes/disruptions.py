@@ -97,15 +97,15 @@ class Release:
         assert "BecamePrimary" in self.space.kubectl("describe", "pods", NODES)
 
     def upgrade(self, pod: str) -> None:
-        self.space.upgrade("config.maxclients=5000")
+        self.space.upgrade("config.tcp-backlog=5000")  # it needs a restart
         self.space.wait_ready(within_s=400)
-        assert self._ask(pod, "config", "get", "maxclients")[1] == "5000"
+        assert self._ask(pod, "config", "get", "tcp-backlog")[1] == "5000"
 
     def roll_back(self, pod: str) -> None:
         """Undoes `upgrade`."""
         self.space.helm("rollback", "grapevine")
         self.space.wait_ready(within_s=400)
-        assert self._ask(pod, "config", "get", "maxclients")[1] != "5000"
+        assert self._ask(pod, "config", "get", "tcp-backlog")[1] != "5000"
 
     def resize(self, pod: str) -> None:
         def request(size_bytes: int) -> None:

@@ -46,6 +46,10 @@ class Release:
         self._store.objects.pop(("StatefulSet", "default", "grapevine"), None)
         self.set_claims(claims)
 
+    def leave_pod(self, name, phase):
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "status": {"phase": phase}}
+        self._store.objects["Pod", "default", name] = pod
+
     def nodes(self):
         return self._store.objects["StatefulSet", "default", "grapevine"]
 
@@ -233,3 +237,25 @@ def test_what_a_post_renderer_adds_to_a_claim_is_no_change(release, is_of_0_10):
 
 def test_plain_manifests_have_no_pod_that_a_second_apply_could_not_change():
     assert "\nkind: Pod\n" not in render("--skip-tests")
+
+
+def test_no_failed_pod_of_a_hook_stays(release):
+    def hooks():
+        pods = (
+            each for each in yaml.safe_load_all(release.render("shards=2")) if each and each["kind"] == "Pod"
+        )
+        return {
+            (each["metadata"]["name"], each["metadata"]["annotations"]["helm.sh/hook"]): each for each in pods
+        }
+
+    release.apply("shards=3")
+    before = hooks()
+    release.leave_pod("grapevine-fit-rollback", "Failed")
+    release.leave_pod("grapevine-test", "Running")
+    after = hooks()
+
+    assert after.keys() - before.keys() == {("grapevine-fit-rollback", "post-upgrade")}
+    assert all(
+        "hook-failed" in each["metadata"]["annotations"]["helm.sh/hook-delete-policy"]
+        for each in after.values()
+    )

@@ -11,6 +11,7 @@ import json
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -50,13 +51,17 @@ def routers(release: FilledRelease) -> None:
 
 
 def memory(release: FilledRelease) -> None:
+    def other_sizes(size_mib: int) -> str:
+        sizes = {shard["bytes_max"] for shard in release.status()["shards"]}
+        return "" if sizes == {size_mib << 20} else f"the shards have {sizes} bytes"
+
     for values, size_mib in (
         ("resources.limits.memory=300Mi,memoryPercent=20", 60),
         ("maxmemory=40mb", 40),
         (MEMORY, 32),
     ):
         release.change(values)
-        assert {shard["bytes_max"] for shard in release.status()["shards"]} == {size_mib << 20}
+        release.wait_out(partial(other_sizes, size_mib))  # Helm does not wait for a live change
 
 
 def volumes(release: FilledRelease) -> None:
