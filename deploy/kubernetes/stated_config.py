@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import math
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -16,7 +17,7 @@ import trio
 
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.service_account import ServiceAccount
-from node.config.config import Config
+from node.config.config import Config, ConfigError
 
 log = logging.getLogger("grapevine.pod")
 
@@ -29,7 +30,8 @@ IN_ARGUMENTS: Final = {
     "MEMORY_OPTION": "",
     "SAVE_OPTION": "",
 }
-REQUEST_S: Final = 2.0
+_ARGUMENT: Final = re.compile("--memory-percent=[0-9]{1,3}|--set=.*")
+REQUEST_S: Final = 5.0
 DENIED_PAUSE_S: Final = 300.0
 
 
@@ -45,7 +47,7 @@ class StatedConfig:
         try:
             if self._account is not None and trio.current_time() >= self._denied_s + DENIED_PAUSE_S:
                 path = f"/api/v1/namespaces/{self._account.namespace}/configmaps/{self._name}"
-                return dict((await self._account.get(path, REQUEST_S))["data"])
+                return dict((await self._account.get(path, REQUEST_S)).get("data", {}))
             return await trio.to_thread.run_sync(self._read_files)
         except (ApiError, OSError) as error:
             log.debug("cannot read the ConfigMap: %s", error)
@@ -54,7 +56,8 @@ class StatedConfig:
             return None
 
     def _read_files(self) -> dict[str, str]:
-        return {each.name: each.read_text() for each in self._directory.iterdir() if each.is_file()}
+        files = (each for each in self._directory.iterdir() if each.is_file())
+        return {each.name: each.read_text(errors="surrogateescape") for each in files}
 
 
 def mounted_directory(config: Config) -> Path | None:
@@ -64,10 +67,17 @@ def mounted_directory(config: Config) -> Path | None:
 
 
 def restated(arguments: Sequence[str], before: Mapping[str, str], now: Mapping[str, str]) -> list[str]:
-    """The arguments that a pod would get now. `before` has the variables from which it got its own."""
+    """The arguments that a pod would get now. `before` has the variables from which it got its own.
+
+    Raises:
+        ConfigError: the parser of the command line would end the process for one of them.
+    """
     replaced = {
         start + before[key]: start + now[key]
         for key, start in IN_ARGUMENTS.items()
         if key in before and key in now
     }
+    for argument in replaced.values():
+        if not _ARGUMENT.fullmatch(argument):
+            raise ConfigError(f"the ConfigMap has {argument!r}: write --memory-percent=N or --set=NAME=VALUE")
     return [replaced.get(each, each) for each in arguments]

@@ -10,9 +10,9 @@ from deploy.kubernetes.live_parameters import RETRY_S, LiveParameters, PodPart, 
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.snapshot_room import SnapshotRoom
-from deploy.kubernetes.stated_config import StatedConfig
+from deploy.kubernetes.stated_config import StatedConfig, restated
 from deploy.kubernetes.stateful_set import StatefulSet
-from node.config.config import Config
+from node.config.config import Config, ConfigError
 from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 from node.server import Node
 from tests.cluster.local import grapevine
@@ -130,6 +130,18 @@ async def test_the_files_serve_only_a_pod_that_may_not_ask(tmp_path, status, rea
     stated = StatedConfig(SimpleNamespace(namespace="caches", get=get), "cache", tmp_path)
     await stated.read()
     assert await stated.read() == (read and {"key": read})
+
+
+def test_a_new_argument_takes_the_place_of_the_old_one_unless_it_would_end_the_pod():
+    before = {"MAXMEMORY": "1gb", "MEMORY_OPTION": "--set=maxmemory=1gb"}
+    arguments = ["node", before["MEMORY_OPTION"]]
+    assert restated(arguments, before, {"MEMORY_OPTION": "--memory-percent=50"}) == [
+        "node",
+        "--memory-percent=50",
+    ]
+    assert restated(arguments, before, {}) == arguments  # as after a rollback to the last release's chart
+    with pytest.raises(ConfigError, match="half"):
+        restated(arguments, before, {"MEMORY_OPTION": "--memory-percent=half"})
 
 
 @pytest.mark.extended
