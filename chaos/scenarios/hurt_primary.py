@@ -305,7 +305,7 @@ class _Rounds:
 
         hurt_ms, trouble = await self._hurt_and_heal(primary, successor)
         healed_ms = None if trouble else self.clock_ms() - hurt_ms
-        promoted = await self._owner_now(primary)
+        promoted = await self._owner_in(await poll(subject.way.members) if trouble else subject.view, primary)
         await trio.sleep(plan.settle_ms / 1000)
 
         writes, to_ms = list(self.history.since(first_index)), self.clock_ms()
@@ -357,9 +357,8 @@ class _Rounds:
             raise Refused(f"the order to kill {self.names[primary.address]} has not arrived")
         return hurt_ms, None
 
-    async def _owner_now(self, former: NodeLine) -> Address | None:
+    async def _owner_in(self, view: ClusterView, former: NodeLine) -> Address | None:
         """The primary of its slots. If that is still the same member, it has its former address here."""
-        view = await poll(self._subject.way.members)
         owner = owner_of(view, former.first_slot)
         if any((line.id, line.address) == (former.id, owner) for line in view.lines()):
             return former.address

@@ -6,9 +6,10 @@ damage.
 
 import random
 import re
-from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, Protocol
 
 import trio
@@ -32,6 +33,7 @@ POLL_INTERVAL_S: Final = 0.2
 POLL_TIMEOUT_MS: Final = 1_000  # a frozen node delays each poll, and so the measured recovery, by this much
 ASK_TIMEOUT_MS: Final = 5_000
 REDIRECT_PROBES: Final = 16
+PASSING_ERRORS: Final = ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "NOREPLICAS")  # as of a new cluster
 NOT_HEALED: Final = (
     MEMBER_STATES - {ProblemKind.NOT_SERVING, ProblemKind.NO_SLOTS} | CONVERGENCE | {ProblemKind.NO_ANSWER}
 )
@@ -266,7 +268,7 @@ async def examine(plan: Writes, say: Callable[[str], None]) -> Subject:
     view = await _whole_at_start(plan.entry, plan.timeouts, say)
     way = await way_in(plan.entry, list(view.nodes), ASK_TIMEOUT_MS)
     groups = [each for each in slot_groups(view) if way.only_slot is None or way.only_slot in each.slots]
-    await _check_writable(way, groups)
+    await _check_writable(way, groups, plan.timeouts)
     return Subject(view, way, groups, await timings_of(view, plan.op_timeout_ms, plan.max_gap_ms))
 
 
@@ -295,15 +297,18 @@ async def _whole_at_start(entry: Address, timeouts: Timeouts, say: Callable[[str
     return view
 
 
-async def _check_writable(way: Way, groups: Iterable[SlotGroup]) -> None:
+async def _check_writable(way: Way, groups: Sequence[SlotGroup], timeouts: Timeouts) -> None:
     """SET XX of a key that does not exist meets all that refuses a write, and writes nothing."""
-    rng = random.SystemRandom()
+    deadline_s = trio.current_time() + timeouts.whole_ms / 1000
     async with way.connect(ASK_TIMEOUT_MS) as client:
-        for (tag,) in tags_for(list(groups), rng, wanted=1):
+        for (tag,) in tags_for(groups, random.SystemRandom(), wanted=1):
             key = b"chaos:{%b}:probe" % tag
-            result = await client.write("SET", key, "", "XX", key=key)
-            if result.outcome is not WriteOutcome.ACKNOWLEDGED:
-                raise CannotBegin(f"the cluster takes no write to keys such as chaos:*: {result.detail}")
+            probe = partial(client.write, "SET", key, "", "XX", key=key)
+            while (result := await probe()).outcome is not WriteOutcome.ACKNOWLEDGED:
+                stays = isinstance(result.reply, ErrorReply) and result.reply.code not in PASSING_ERRORS
+                if stays or trio.current_time() > deadline_s:
+                    raise CannotBegin(f"the cluster takes no write to keys such as chaos:*: {result.detail}")
+                await trio.sleep(POLL_INTERVAL_S)
 
 
 @asynccontextmanager
