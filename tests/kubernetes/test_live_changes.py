@@ -133,13 +133,16 @@ def test_routers_that_are_deleted_together_refuse_no_connection(space: Namespace
     space.install(SMALL)
     space.start_client()
     space.wait_ready()
-    attempt = "timeout 5 bash -c ': </dev/tcp/grapevine-client/6378' && echo connected || echo failed"
+    attempt = (
+        "timeout 5 bash -c ': </dev/tcp/grapevine-client/6378' && echo connected || date +'failed at %T'"
+    )
     wait_until(lambda: "connected" in space.client("sh", "-c", attempt), describe=space.troubles)
     space.client("sh", "-c", f"until [ -e /tmp/stop ]; do {attempt}; sleep 0.1; done >/tmp/attempts 2>&1 &")
 
     space.replace_pods(*ROUTERS, within_s=150)
     space.wait_ready()
-    assert set(space.client("sh", "-c", "touch /tmp/stop; cat /tmp/attempts").splitlines()) == {"connected"}
+    outcomes = set(space.client("sh", "-c", "touch /tmp/stop; cat /tmp/attempts").splitlines())
+    assert outcomes == {"connected"}, f"{sorted(outcomes)}\n{space.troubles()}"
 
     space.helm("uninstall", "grapevine")
     wait_until(lambda: not space.pods(), "the end of all pods", within_s=90, describe=space.troubles)
@@ -157,7 +160,21 @@ def test_a_release_of_the_last_chart_keeps_its_ca_and_loses_its_failed_hook(spac
     space.install(values, chart=chart)
     space.wait_ready()
     before = ca()
-    space.helm("upgrade", "grapevine", str(chart), "--reuse-values", "--set=maxmemory=1", fails=True)
+    space.start_client()
+    write = (
+        "redis-cli",
+        "--tls",
+        "--insecure",
+        "-h",
+        "grapevine-client",
+        "setrange",
+        "large",
+        str(20 * MB),
+        "x",
+    )
+    space.client(*write)
+    too_small = ("upgrade", "grapevine", str(chart), "--reuse-values", "--set=maxmemory=10mb")
+    assert "do not fit" in space.helm(*too_small, fails=True)
     assert "-fit-upgrade" in space.kubectl("get", "pods", "-o", "name")
 
     space.upgrade("maxmemory=")

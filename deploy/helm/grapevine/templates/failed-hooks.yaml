@@ -4,7 +4,8 @@ gets a hook that does nothing. That runs after the upgrade, which it must not ho
 */}}
 {{- $name := include "grapevine.fullname" . }}
 {{- range $suffix := .Release.IsUpgrade | ternary (list "-fit-upgrade" "-fit-rollback" "-test") list }}
-{{- if lookup "v1" "Pod" $.Release.Namespace (print $name $suffix) | dig "status" "phase" "" | eq "Failed" }}
+{{- $phase := lookup "v1" "Pod" $.Release.Namespace (print $name $suffix) | dig "status" "phase" "" }}
+{{- if has $phase (list "Failed" "Pending") }}{{/* Helm gives up on a pod that cannot start */}}
 {{- $hook := dict "helm.sh/hook" "post-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded,hook-failed" }}
 ---
 apiVersion: v1
