@@ -347,6 +347,10 @@ class Router:
             return None
         return max(0, int((self._stop_deadline_s - trio.current_time()) * 1000))
 
+    def announce_stop(self, serves_s: float) -> None:
+        """For `before_drain`: the router is no longer ready, but the drain begins only after this time."""
+        self._stop_deadline_s = trio.current_time() + serves_s + self.config.integer("shutdown-timeout")
+
     def abort_stop(self) -> bool:
         return False
 

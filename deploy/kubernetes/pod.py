@@ -459,7 +459,7 @@ async def _take_turn(
 ) -> None:
     routers, number = _own_place(account)
     turn = RouterTurn(router.service, nodes, routers, _grace_s(), calm_s, lambda: not why_not_ready(router))
-    router.before_drain = partial(turn.wait, number)
+    router.before_drain = partial(turn.wait, number, router.announce_stop)
     report.fields[STAGE_FIELD] = lambda: turn.stage.value
     await turn.run()
 

@@ -9,6 +9,7 @@ Nodes never wait for routers, so the two cannot wait for each other.
 Routers that are deleted together leave in turn. While all pods of a Service terminate, Kubernetes goes on
 sending connections to those that are ready. So one stays until another's new pod has taken over. Each tells
 its `Stage` in INFO, and leaves SERVING before it asks the others. So no two can each count on the other.
+The one that goes would still get its share of those connections. So it first fails its readiness probes.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ POLL_INTERVAL_S: Final = 1.0
 # Longer than the manifests' pause between two nodes.
 CALM_S: Final = 15.0
 NAMED_CALM_S: Final = 50.0  # a node first waits until its name leads to it (own_name.py)
-# A pod cannot see when the Services list it. Its readiness probes take up to 8 s.
+# A pod cannot see when the Services list or drop it. Its readiness probes take up to 8 s for either.
 LISTED_S: Final = 10.0
 RETURN_S: Final = 120.0  # a router that is away for longer is not just being replaced
 STAGE_FIELD: Final = "grapevine_pod_stage"
@@ -121,17 +122,24 @@ class RouterTurn:
             if not each.usable
         }
 
-    async def wait(self, number: int) -> None:
-        """Returns when the router may stop. `number` is that of its pod."""
+    async def wait(self, number: int, announce_stop: Callable[[float], None]) -> None:
+        """Returns when the router may stop.
+
+        Args:
+            number: that of its pod.
+            announce_stop: makes it not ready, and gets the seconds for which it goes on serving.
+        """
         self._stage = Stage.TERMINATING
         if await self._routers.has_dropped(number):
             return
 
         with trio.move_on_after(self._limit_s):
             await self._wait_for_nodes()
-            with trio.move_on_after(RETURN_S):
-                await self._wait_for_router()
-        self._stage = Stage.TERMINATING
+            is_relieved = await self._wait_for_router()
+            self._stage = Stage.TERMINATING
+            if is_relieved:  # by a router that may be terminating too, and does not know it yet
+                announce_stop(LISTED_S)
+                await trio.sleep(LISTED_S)
 
     async def _wait_for_nodes(self) -> None:
         has_waited = False
@@ -141,24 +149,36 @@ class RouterTurn:
             has_waited = True
             await trio.sleep(POLL_INTERVAL_S)
 
-    async def _wait_for_router(self) -> None:
-        while _is_worth_staying(self._service.topology, routers=1) and await self._is_only_way_in():
-            if self._stage is not Stage.HOLDING:
-                log.info("not stopping yet: no other router serves, for up to %d s", RETURN_S)
-            self._stage = Stage.HOLDING
-            await trio.sleep(POLL_INTERVAL_S)
+    async def _wait_for_router(self) -> bool:
+        """Returns whether another router serves the clients. False if none can be expected to."""
+        with trio.move_on_after(RETURN_S):
+            while await self._expects_another():
+                if await self._is_relieved():
+                    return True
+                if self._stage is not Stage.HOLDING:
+                    log.info("not stopping yet: no other router serves, for up to %d s", RETURN_S)
+                self._stage = Stage.HOLDING
+                await trio.sleep(POLL_INTERVAL_S)
+        return False
 
-    async def _is_only_way_in(self) -> bool:
-        """Whether no other router serves the clients, but one will soon."""
-        running = [each for each in self._other_routers(self._service.topology) if each.usable]
-        one_returns = any(trio.current_time() - at_s < RETURN_S for at_s in self._lost_s.values())
-        if not (running or one_returns) or not self._is_ready():
+    async def _expects_another(self) -> bool:
+        """Whether this router is of use to the clients, and another one runs or will soon."""
+        topology = self._service.topology
+        if not (_is_worth_staying(topology, routers=1) and self._is_ready()):
             return False
 
-        for member_id, stage in (await self._ask(running)).items():
-            if stage == Stage.SERVING or (stage == Stage.HOLDING and member_id < self._service.id):
-                return False
-        return not await self._routers.is_stopped()
+        one_runs = any(each.usable for each in self._other_routers(topology))
+        one_returns = any(trio.current_time() - at_s < RETURN_S for at_s in self._lost_s.values())
+        return (one_runs or one_returns) and not await self._routers.is_stopped()
+
+    async def _is_relieved(self) -> bool:
+        stages = await self._ask(
+            [each for each in self._other_routers(self._service.topology) if each.usable]
+        )
+        return any(
+            stage == Stage.SERVING or (stage == Stage.HOLDING and member_id < self._service.id)
+            for member_id, stage in stages.items()
+        )
 
     def _other_routers(self, topology: Topology) -> list[MemberView]:
         routers = (each for each in topology.members.values() if each.kind == "router")

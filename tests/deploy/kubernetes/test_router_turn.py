@@ -59,7 +59,7 @@ class World:
         return {"metadata": {"generation": 1}, "spec": spec, "status": self._status}
 
     async def stop_s(self, story, name):
-        """When a router stops that is told to at second 5."""
+        """When a router begins to stop that is told to at second 5."""
 
         async def all_serve(routers):
             return {each.id: "serving" for each in routers}
@@ -77,9 +77,10 @@ class World:
             nursery.start_soon(turn.run)
             nursery.start_soon(play)
             await trio.sleep_until(began_s + 5.5)
-            await turn.wait(0)
+            unready_s = []
+            await turn.wait(0, lambda _: unready_s.append(trio.current_time()))
             nursery.cancel_scope.cancel()
-        return int(trio.current_time() - began_s)
+        return int(min([*unready_s, trio.current_time()]) - began_s)
 
 
 @pytest.mark.parametrize(
@@ -111,7 +112,7 @@ class Routers:
     RESTART_S = 7
 
     def __init__(self):
-        self.turns, self.ends_s, self._version, self._changed = {}, {}, 0, trio.Event()
+        self.turns, self.unready_s, self._version, self._changed = {}, {}, 0, trio.Event()
         self._publish()
 
     def _publish(self):
@@ -149,9 +150,9 @@ class Routers:
 
     async def replace(self, name, at_s, nursery):
         await trio.sleep_until(at_s)
-        await self.turns[name].wait(0)
+        await self.turns[name].wait(0, lambda _: self.unready_s.update({name: trio.current_time()}))
         del self.turns[name]
-        self.ends_s[name] = trio.current_time()
+        assert trio.current_time() == pytest.approx(self.unready_s[name] + LISTED_S)
         self._publish()
         await trio.sleep(self.RESTART_S)
         self.start(name, nursery)
@@ -169,9 +170,9 @@ async def test_of_routers_that_are_deleted_together_one_stays_until_a_new_one_is
         await trio.sleep(LIMIT_S)
         nursery.cancel_scope.cancel()
 
-    first_s, second_s, last_s = sorted(routers.ends_s.values())
+    first_s, second_s, last_s = sorted(routers.unready_s.values())
     assert second_s < deleted_s + 5
-    assert 0 <= last_s - (first_s + Routers.RESTART_S + LISTED_S) < 2
+    assert 0 <= last_s - (first_s + Routers.RESTART_S + 2 * LISTED_S) < 2
 
 
 @pytest.mark.extended
@@ -184,8 +185,12 @@ def test_real_routers_that_are_told_to_stop_together_leave_in_turn(tmp_path):
 
         for number in (2, 3):
             pods.processes[number].terminate()
-        (gone,) = pods.wait(lambda: [each for each in (2, 3) if pods.processes[each].poll() == 0], "a stop")
+        (gone,) = pods.wait(
+            lambda: [each for each in (2, 3) if not pods.page(each, "readyz")], "one is unready"
+        )
         stays = 5 - gone
+        assert pods.call(gone, "GET", "key") == b"value"
+        pods.wait(lambda: pods.processes[gone].poll() == 0, "its stop")
         pods.start(gone, kind="router")
         pods.wait(lambda: pods.page(gone, "readyz"), "the new router")
         assert pods.call(stays, "GET", "key") == b"value"
