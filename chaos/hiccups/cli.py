@@ -22,7 +22,7 @@ from chaos.hiccups.clients import CLIENTS, Client
 from chaos.hiccups.run import Plan, Result
 from chaos.hiccups.troubles import GROUPS
 from chaos.lifecycle import machine
-from chaos.lifecycle.cli import program_argument
+from chaos.lifecycle.cli import check_settings, program_argument
 from deploy.local.spawn import grapevine_argv
 
 type Titles = Mapping[str, str]  # by name
@@ -118,7 +118,9 @@ def _run(plan: Plan, directory: Path) -> int:
 
 def main(argv: Sequence[str]) -> int:
     """Runs the command with the words after `hiccups`; returns the exit status."""
-    options = build_parser().parse_args(argv)
+    parser = build_parser()
+    options = parser.parse_args(argv)
+    check_settings(parser, options)
     return compare(options, [client for client in CLIENTS if client.name in options.clients])
 
 
@@ -129,7 +131,7 @@ def compare(options: argparse.Namespace, clients: list[Client]) -> int:
     try:
         machine.check_available()
         status = _run(plan, directory)
-        keeps_logs = bool(status not in (0, 2) or options.keep_logs)
+        keeps_logs = bool(status or options.keep_logs)
     except machine.Unavailable as error:
         _complain(str(error))
         status = 2

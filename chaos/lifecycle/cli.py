@@ -217,14 +217,19 @@ def _operate(plan: Plan, options: argparse.Namespace) -> int:
     return int(bool(failed))
 
 
+def check_settings(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
+    """Refuses an unknown name in --set before anything starts. Another --program may know more."""
+    for setting in [] if options.program else options.set:
+        if (name := setting.partition("=")[0]).lower() not in BY_ANY_NAME:
+            parser.error(f"--set: there is no parameter {name!r}")
+
+
 def _check_options(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     if options.minutes is not None and not options.minutes > 0:
         parser.error("--minutes must be above 0")
     if options.person and (options.full or options.released or options.set):
         parser.error(f"--{options.person} chooses its own clusters: leave --full, --released and --set out")
-    for setting in [] if options.program else options.set:
-        if (name := setting.partition("=")[0]).lower() not in BY_ANY_NAME:
-            parser.error(f"--set: there is no parameter {name!r}")
+    check_settings(parser, options)
 
     for event in options.events or ():
         if (name := event.partition(":")[0]) not in EVENTS_OF[options.person]:

@@ -94,10 +94,11 @@ def main(argv: Sequence[str]) -> int:
     except ServerFailed as error:
         if status is None and signals:
             return 3
-        if status is None:
+        if status is None and not any(directory.glob("*/node.log")):  # the error names such logs
             shutil.rmtree(directory)
             for parent in created[1:]:
                 parent.rmdir()
+        if status is None:
             return _refuse(f"the cluster does not start: {error}")
         _say(str(error))  # the verdict stands
     return status

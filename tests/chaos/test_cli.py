@@ -44,9 +44,10 @@ def test_usage(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert "--help" in capsys.readouterr().err
 
 
-def test_lifecycle_refuses_an_unknown_parameter(capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("words", [["lifecycle"], ["hiccups", "--peer", "true"]])
+def test_an_unknown_parameter_is_refused(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
-        main(["lifecycle", "--set", "no-such=1"])
+        main([*words, "--set", "no-such=1"])
     assert "there is no parameter 'no-such'" in capsys.readouterr().err
 
 
