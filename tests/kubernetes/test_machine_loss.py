@@ -54,6 +54,15 @@ def write_all(space, router, port, value):
     return space.kubectl("exec", router, "--", "sh", "-c", line, within_s=30).splitlines()
 
 
+def wait_for_new_pods(space):
+    """The router of a lost machine has been deleted. It may serve again for some seconds before it ends."""
+    ending = ("get", "pods", "-o", "jsonpath={..deletionTimestamp}")
+    wait_until(
+        lambda: not space.kubectl(*ending), "the end of that pod", within_s=120, describe=space.troubles
+    )
+    space.wait_ready()
+
+
 def wait_healthy(space, router):
     def is_healthy():
         time.sleep(1)
@@ -87,6 +96,7 @@ def test_each_machine_can_stop(space, release):
                 f"{release} without {machine.name}: all shards serve after {time.monotonic() - began_s:.1f} s"
             )
         written = machine.name
+        wait_for_new_pods(space)
         wait_healthy(space, router)
 
 
