@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from deploy.kubernetes.own_name import CACHED_S
 from tests.kubernetes.cluster import CLIENT, MANIFESTS, Kubernetes, has_shape, kubernetes
 from tests.kubernetes.faults import TRANSIENT
 from tests.support.waiting import wait_until
@@ -113,7 +114,7 @@ def test_a_volume_of_another_cluster(tmp_path: Path) -> None:
         made.wait_ready()
         machine = made.machine
         assert machine is not None
-        assert len(made.client(*CLIENT, "cluster", "nodes").splitlines()) == 7  # a router shows itself
+        assert len(made.client(*CLIENT, "cluster", "nodes").splitlines()) == 6  # no node of the other
         made.resize("b-grapevine", 5)
         wait_until(lambda: "b-grapevine-5" not in made.pods())
         machine.swapped["grapevine-0"] = machine.directory / "state-b-grapevine-5"
@@ -195,7 +196,7 @@ def test_the_config_map_grows_a_cluster_and_grapevine_scale_shrinks_it(tmp_path:
         sets = ("grapevine-router", 2), ("grapevine", 8)
         wait_until(
             lambda: all(updated(made, name) == count for name, count in sets),
-            within_s=150,
+            within_s=150 + 6 * CACHED_S,  # each of the old nodes waits for the DNS caches
             describe=made.logs,
         )
         made.wait_ready()
