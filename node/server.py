@@ -23,7 +23,7 @@ import secrets
 import ssl
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -249,7 +249,7 @@ class Node:
         )
 
         self.info_sources: Sources | None = None
-        self.info_sections: Mapping[str, InfoSection] = {
+        self.info_sections: dict[str, InfoSection] = {
             "memory": Part(self.memory.info_fields),
             "tiering": Part(self.tiering.info_fields),
             "server": Part(

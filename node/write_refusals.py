@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 
+from node.engine.reports.kept import keep_until_changed
 from node.engine.requests.engine import Engine
 
 
@@ -40,4 +41,5 @@ class WriteRefusals:
 
     def info_fields(self) -> list[tuple[str, object]]:
         """For the INFO of a stand-alone node. A member has this field in the section `cluster`."""
+        keep_until_changed(self)
         return [("grapevine_writes_refused", self.fault.decode())] if self.fault else []

@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from client.inspection.cluster_view import ABSENT_FIELD, POD_FIELD
 from gossip.topology import MemberView
+from node.engine.reports.kept import Part
 from node.server import Node
 from router.server import Router
 
@@ -20,12 +21,13 @@ class PodReport:
 
     def __init__(self, process: Node | Router, pod: str) -> None:
         self._process, self._pod = process, pod
-        self._usual = process.info_sections["server"]
         self.fields: dict[str, Callable[[], object]] = {}
-        process.info_sections = {**process.info_sections, "server": self._section}
 
-    def _section(self) -> Iterator[tuple[str, object]]:
-        yield from self._usual()
+        usual = process.info_sections["server"]
+        assert isinstance(usual, Part)
+        process.info_sections["server"] = Part(*usual.sources, self._pod_fields)
+
+    def _pod_fields(self) -> Iterator[tuple[str, object]]:
         yield "grapevine_pod", 1  # so tools name the chart
         yield POD_FIELD, self._pod
         yield from ((name, value()) for name, value in self.fields.items())
