@@ -138,6 +138,18 @@ async def _until_replaced(region: Region, primary: NodeView) -> None:
     # The wait is limited, because the replica may leave the in-sync set first, and then cannot be elected.
     with trio.move_on_after(5):
         await until(not_replaced)
+        return
+
+    barred = [await _is_barred(region, each) for each in region.replicas_of(primary)]
+    if barred and all(barred):
+        raise Failure(f"no replica replaces {primary.address}: all are set never to take over")
+
+
+async def _is_barred(region: Region, replica: NodeView) -> bool:
+    for name, value in ((b"replica-priority", b"0"), (b"cluster-replica-no-failover", b"yes")):
+        if await region.call(replica, "CONFIG", "GET", name) == [name, value]:
+            return True
+    return False
 
 
 async def _supervise(region: Region, node: NodeView) -> None:
