@@ -9,7 +9,7 @@ import trio
 from bench.harness import calls
 from bench.harness.samples import rows
 from client.resp import encode_command
-from node.commands import all_commands
+from node.commands import all_commands, connection
 from node.replication.failover_command import FOREVER_MS
 from router.proxy import command_routing
 from router.proxy.client_tracking import is_paused
@@ -223,15 +223,21 @@ async def test_subscriptions_in_a_pipeline_equal_those_at_a_node(scene, seed):
         assert [repr(await ours.reply()) for _ in heard] == heard
 
 
-async def test_a_run_of_subscriptions_is_one_request_at_the_node(scene):
+async def test_a_run_of_subscriptions_is_one_request_at_the_node(scene, monkeypatch):
     client = await scene.connect()
     await ask(client, encoded("SUBSCRIBE first"))
-    hello = scene.node.engine.registry.get("hello")
-    before = hello.calls
+
+    told, usual = [], connection._from_router
+
+    def recording(session, words):
+        told.append(words)
+        return usual(session, words)
+
+    monkeypatch.setattr(connection, "_from_router", recording)
 
     replies = await ask(client, encoded("|".join(f"SUBSCRIBE c{n}" for n in range(100))))
     assert [each[2] for each in replies] == list(range(2, 102))
-    assert hello.calls - before == 1
+    assert sum(b"c0" in words or b"c99" in words for words in told) == 1  # the router also asks other things
 
 
 async def test_a_setting_is_repeated_only_for_the_clients_that_have_it(scene):
