@@ -85,22 +85,28 @@ cdef int _try(Session session, Command command) except -1:
         return _skip(session)
 
     # The proxy sends a refused command again too, so nothing may run behind it.
-    cdef bint has_failed = session.out.used_bytes > session.call_mark and session.out.data[session.call_mark] == 45
-    if has_failed or command is None or command.rejected != rejected:
+    if _has_failed(session, command, rejected):
         _begin_skipping(session)
     return DISPATCHED
 
 
 cdef int _watch(Session session, Command command) except -1:
-    cdef Py_ssize_t mark = session.out.used_bytes
+    cdef long long rejected = 0 if command is None else command.rejected
     if dispatch_command(session, command, True) == STALLED:
         return STALLED
 
-    if session.out.used_bytes == mark or session.out.data[mark] != c"+":
+    if _has_failed(session, command, rejected):
         if session.watching is None:
             session.watching = Watch(session.engine)
         session.watching.broken = True
     return DISPATCHED
+
+
+# `rejected` is the command's count before the dispatch. The output may begin with an invalidation, which an eviction has pushed.
+cdef bint _has_failed(Session session, Command command, long long rejected) except -1:
+    if command is None or command.rejected != rejected:
+        return True
+    return session.out.used_bytes > session.call_mark and session.out.data[session.call_mark] == c"-"
 
 
 cdef int _begin_skipping(Session session) except -1:

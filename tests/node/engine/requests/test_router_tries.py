@@ -64,3 +64,13 @@ def test_a_transaction_aborts_behind_a_tried_watch_that_was_refused(ours):
 def test_no_watch_outlasts_its_run(ours):
     assert ours.feed(b"ROUTER-TRY WATCH k\r\nSET k 1\r\n" + END) == b"+OK\r\n" * 3
     assert ours.feed(b"MULTI\r\nINCR k\r\nEXEC\r\n").endswith(b":2\r\n")
+
+
+def test_a_tried_watch_that_evicts_another_tracked_key_is_not_broken(ours):
+    ours.engine.evictor.set_policy("allkeys-random")
+    ours.feed(b"HELLO 3\r\nCLIENT TRACKING ON\r\nSET other 1\r\nGET other\r\n")
+    ours.engine.evictor.set_limit(1)
+
+    replies = ours.feed(b"ROUTER-TRY WATCH k\r\nMULTI\r\nEXISTS k\r\nEXEC\r\n" + END)
+    assert replies.startswith(b">2\r\n$10\r\ninvalidate\r\n")
+    assert replies.endswith(b"+QUEUED\r\n*1\r\n:0\r\n+OK\r\n")
