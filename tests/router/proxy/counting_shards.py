@@ -73,6 +73,7 @@ class Node:
         self.asked, self.asked_on = [], []
         self.epoch = self.slots_version = 0
         self._holding = trio.Semaphore(0)
+        self._sending = trio.Lock()  # the router's next request may come before `answer` has returned
 
     async def holds(self):
         """Waits until it has reached its next HOLD."""
@@ -81,18 +82,22 @@ class Node:
 
     async def answer(self, reply):
         """Ends a HOLD."""
-        await self.asked_on[-1].send_all(encoded(reply))
+        await self._send(self.asked_on[-1], reply)
+
+    async def _send(self, stream, reply):
+        async with self._sending:
+            await stream.send_all(encoded(reply))
 
     async def converse(self, stream):
         reader = Client(stream)
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             while (reply := self._reply(b" ".join(await reader.reply()).decode(), stream)) is not HANG_UP:
                 if reply != HOLD:
-                    await stream.send_all(encoded(reply))
+                    await self._send(stream, reply)
 
         if (parting := self.parting) is not None:
             self.parting = None
-            await stream.send_all(encoded(parting))
+            await self._send(stream, parting)
             await trio.sleep_forever()
 
     def _reply(self, line, stream):
