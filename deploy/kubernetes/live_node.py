@@ -23,6 +23,9 @@ class NodePart(PodPart):
     def __init__(self, node: Node, memory: MemoryLimit, room: SnapshotRoom, nodes: StatefulSet) -> None:
         self._node, self._memory, self._room, self._nodes = node, memory, room, nodes
 
+    def note_stated(self, wanted: Wanted) -> None:
+        self._nodes.file_maxmemory = wanted.file_maxmemory
+
     async def value_of(self, name: str, wanted: Wanted) -> Value:
         if name != "maxmemory":
             return wanted.values[name]
@@ -38,10 +41,11 @@ class NodePart(PodPart):
         return memory_bytes
 
     def follow(self, names: Collection[str], wanted: Wanted) -> None:
-        config = self._node.config
         if "maxmemory" in names:
             self._memory.percent = wanted.percent
-            self._nodes.note_maxmemory(config.integer("maxmemory"))
+            taken = self._node.config.without_setting("maxmemory")
+            assert isinstance(taken, int)
+            self._nodes.note_maxmemory(taken, self._memory.limit_bytes)
         if "save" in names:
             self._room.follow_owner(has_rules="save" in wanted.given)
 

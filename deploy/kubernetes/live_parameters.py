@@ -40,17 +40,23 @@ class Wanted:
         given: the parameters that the manifests name.
         percent: the share of the container's memory that takes the place of maxmemory, or None.
         allows_eviction: the ConfigMap accepts a maxmemory that is too low for the data.
+        file_maxmemory: that of the configuration files, unless they have none or an argument overrides it.
     """
 
     values: Mapping[str, Value]
     given: Collection[str]
     percent: int | None = None
     allows_eviction: bool = False
+    file_maxmemory: int | None = None
 
     @classmethod
     def of(cls, config: Config, percent: int | None, *, allows_eviction: bool = False) -> Wanted:
         values = {each.name: config.held(each.name).value for each in EVERY_PARAMETER}
-        return cls(values, config.given, None if "maxmemory" in config.given else percent, allows_eviction)
+        percent = None if "maxmemory" in config.given else percent
+        in_file = (
+            config.integer("maxmemory") if "maxmemory" in config.given - config.on_command_line else None
+        )
+        return cls(values, config.given, percent, allows_eviction, in_file)
 
     def statement(self, name: str) -> object:
         """All that decides the value of a parameter. Without a line, a pod chooses `save` by itself."""
@@ -65,6 +71,9 @@ class HeldBack(Exception):
 
 class PodPart:
     """What a kind of pod adds to a change. A router adds nothing."""
+
+    def note_stated(self, wanted: Wanted) -> None:
+        """Is called with all that the manifests state, whether or not the pod can take it."""
 
     async def value_of(self, name: str, wanted: Wanted) -> Value:
         """Raises HeldBack or StartError."""
@@ -99,6 +108,7 @@ class LiveParameters:
         self._taken = {name: started.statement(name) for name in started.values if name not in own}
         self._reported_s: dict[str, float] = {}
         self.pending: set[str] = set()
+        part.note_stated(started)
 
     async def run(self, read: Callable[[], Awaitable[Wanted | None]], pods: Callable[[], int]) -> None:
         """Runs until cancelled. `read` returns None if it cannot tell, and raises ConfigError."""
@@ -119,6 +129,7 @@ class LiveParameters:
 
     async def follow(self, wanted: Wanted) -> None:
         """Takes the changed values that it can. One that is refused holds up no other."""
+        self._part.note_stated(wanted)
         changed = sorted(name for name, taken in self._taken.items() if taken != wanted.statement(name))
         values = await self._values_of(changed, wanted)
         self.pending = set(changed)

@@ -29,18 +29,19 @@ class MemoryLimit:
 
     Attributes:
         percent: how much of it keys and values may take; None while maxmemory is a fixed amount.
+        limit_bytes: 0 for none.
     """
 
     def __init__(self, percent: int | None, cgroup: Path = CGROUP) -> None:
         self.percent, self._cgroup = percent, cgroup
-        self._limit_bytes = container_limit_bytes(cgroup)
+        self.limit_bytes = container_limit_bytes(cgroup)
         if percent is not None:
             self.share_of(percent)
 
     @property
     def share_bytes(self) -> int:
         """The value for maxmemory; 0 without a `percent`."""
-        return self._limit_bytes * (self.percent or 0) // 100
+        return self.limit_bytes * (self.percent or 0) // 100
 
     def share_of(self, percent: int) -> int:
         """The value for maxmemory with this `percent`.
@@ -50,13 +51,13 @@ class MemoryLimit:
         """
         if not 0 < percent < 100:
             raise StartError(f"--memory-percent {percent}: choose 1 to 99")
-        if not self._limit_bytes:
+        if not self.limit_bytes:
             raise StartError(
                 f"--memory-percent {percent}: this container has no memory limit to take a share of: set"
                 " resources.limits.memory, or use --set maxmemory=BYTES instead"
             )
 
-        share_bytes = self._limit_bytes * percent // 100
+        share_bytes = self.limit_bytes * percent // 100
         if shortage := self._shortage(share_bytes):
             raise StartError(f"--memory-percent {percent}: {shortage}")
         return share_bytes
@@ -76,9 +77,9 @@ class MemoryLimit:
             except OSError as error:  # clients may have taken all file descriptors
                 log.debug("cannot read the memory limit: %s", error)
                 continue
-            if limit_bytes in (0, self._limit_bytes):
+            if limit_bytes in (0, self.limit_bytes):
                 continue
-            self._limit_bytes = limit_bytes
+            self.limit_bytes = limit_bytes
             data_bytes, _ = usage()
             if self.percent and config.reconfigure("maxmemory", self.share_bytes):
                 text = f"maxmemory is {self.share_bytes >> 20} MB of the new limit of {limit_bytes >> 20} MB"
@@ -96,11 +97,11 @@ class MemoryLimit:
                 record("MemoryLimitTooLow", text)
 
     def _shortage(self, maxmemory: int) -> str:
-        left_bytes = max(0, self._limit_bytes - maxmemory)
+        left_bytes = max(0, self.limit_bytes - maxmemory)
         if left_bytes >= OWN_BYTES:
             return ""
         return (
-            f"of the container's {self._limit_bytes >> 20} MB that leaves {left_bytes >> 20} MB to the"
+            f"of the container's {self.limit_bytes >> 20} MB that leaves {left_bytes >> 20} MB to the"
             f" process itself, which needs {OWN_BYTES >> 20}: raise resources.limits.memory"
         )
 

@@ -30,8 +30,14 @@ def node_size(maxmemory: str, limit_bytes: int, tiering_bytes: int) -> NodeSize:
     return NodeSize(min((each for each in limits if each > 0), default=0), tiering_bytes)
 
 
-def size_of(container: Mapping[str, Any], settings: Mapping[str, str]) -> NodeSize | None:
-    """That of a node's container with the ConfigMap's `settings`; None if its arguments do not tell."""
+def size_of(
+    container: Mapping[str, Any], settings: Mapping[str, str], file_bytes: int | None = None
+) -> NodeSize | None:
+    """That of a node's container with the ConfigMap's `settings`; None if its arguments do not tell.
+
+    Args:
+        file_bytes: the maxmemory of its configuration files, which overrides a share of the limit.
+    """
     arguments = " ".join(container.get("args", ()))
     arguments = re.sub(r"\$\((\w+)\)", lambda found: settings.get(found[1], found[0]), arguments)
     given = dict(re.findall(r"--(?:set[= ])?([\w-]+)[= ](\S+)", arguments))
@@ -39,7 +45,8 @@ def size_of(container: Mapping[str, Any], settings: Mapping[str, str]) -> NodeSi
         limit_bytes = bytes_of(str(container.get("resources", {}).get("limits", {}).get("memory", 0)))
         share_bytes = limit_bytes * int(given.get("memory-percent", 0)) // 100
         tiering_bytes = _parameter("tiering-max-bytes", given.get("tiering-max-bytes", "0"))
-        return node_size(given.get("maxmemory", str(share_bytes)), limit_bytes, tiering_bytes)
+        maxmemory = given.get("maxmemory", str(share_bytes if file_bytes is None else file_bytes))
+        return node_size(maxmemory, limit_bytes, tiering_bytes)
     except ConfigError, ValueError:
         return None
 

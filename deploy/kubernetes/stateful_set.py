@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import logging
-from dataclasses import replace
 from typing import Any, Final
 
 import trio
 
 from deploy.advice.room import NodeSize
 from deploy.kubernetes.pod_rules import Stated
-from deploy.kubernetes.pod_size import is_smaller, size_of
+from deploy.kubernetes.pod_size import is_smaller, node_size, size_of
 from deploy.kubernetes.retry import LIMIT_S, ApiError
 from deploy.kubernetes.service_account import ServiceAccount
 from gossip.shape import Shape
@@ -27,12 +26,14 @@ class StatefulSet:
     Attributes:
         grace_s: its terminationGracePeriodSeconds; 0 until it has been read.
         is_denied: `stated` has last found it deleted or forbidden.
+        file_maxmemory: what a new pod would find in its configuration files, which the API does not show.
     """
 
     def __init__(self, account: ServiceAccount | None, name: str) -> None:
         self._account, self.name = account, name
         self.grace_s = 0
         self.is_denied = False
+        self.file_maxmemory: int | None = None
         self._first_size: NodeSize | None = None
         self._last_problem = ""
 
@@ -71,13 +72,14 @@ class StatefulSet:
         counts_pods = data.get("SCALE_BY_POD_COUNT") == "yes"
         return Stated(pods, shape, counts_pods, self._smaller_size(pod, data), allows_eviction)
 
-    def note_maxmemory(self, memory_bytes: int) -> None:
-        """The running node has got another maxmemory. A new pod's size is compared with that."""
+    def note_maxmemory(self, maxmemory: int, limit_bytes: int) -> None:
+        """The running node has taken this value from the manifests. A new pod is compared with that."""
         if self._first_size is not None:
-            self._first_size = replace(self._first_size, memory_bytes=memory_bytes)
+            self._first_size = node_size(str(maxmemory), limit_bytes, self._first_size.tiering_bytes)
 
     def _smaller_size(self, pod: dict[str, Any], settings: dict[str, str]) -> NodeSize | None:
-        size = size_of(next(each for each in pod["containers"] if each["name"] == "node"), settings)
+        container = next(each for each in pod["containers"] if each["name"] == "node")
+        size = size_of(container, settings, self.file_maxmemory)
         self._first_size = self._first_size or size
         return size if size and self._first_size and is_smaller(size, self._first_size) else None
 

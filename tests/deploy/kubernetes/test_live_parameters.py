@@ -26,17 +26,32 @@ def wanted(*lines, percent=None):
 
 
 class Pod:
-    """A real node's configuration and checks. The node does not run."""
+    """A real node's configuration and checks, and its Kubernetes API. The node does not run."""
+
+    namespace, argument, limit = "caches", "--memory-percent=75", "1Gi"
 
     def __init__(self, directory, *lines, percent=None, own=()):
         (directory / "memory.max").write_text(str(1024 * MB))
         self.memory, self.settings, self.events = MemoryLimit(percent, directory), {}, []
         share = [f"maxmemory={self.memory.share_bytes}"] if percent else []
         self.config = Config.load(None, [f"dir={directory}", *share], lines=lines)
-        part = NodePart(Node(self.config), self.memory, SnapshotRoom(self.config), StatefulSet(None, "cache"))
+        self.nodes = StatefulSet(self, "cache")
+        part = NodePart(Node(self.config), self.memory, SnapshotRoom(self.config), self.nodes)
 
         started = wanted(*lines, percent=percent)
         self.live = LiveParameters(self.config, started, own, lambda: self.settings, part, self._record)
+
+    async def get(self, path, _limit_s):
+        if "configmaps" in path:
+            return {"data": {"SHARDS": "1", "REPLICAS": "0"}}
+        node = {"name": "node", "args": [self.argument], "resources": {"limits": {"memory": self.limit}}}
+        node["envFrom"] = [{"configMapRef": {"name": "cache"}}]
+        return {"spec": {"replicas": 1, "template": {"spec": {"containers": [node]}}}}
+
+    async def smaller_mb(self):
+        """The memory into which the data would have to fit, or the pod's end would be held back."""
+        size = (await self.nodes.stated()).smaller_size
+        return size and size.memory_bytes // MB
 
     def _record(self, reason, _text):
         self.events.append(reason)
@@ -95,6 +110,43 @@ async def test_without_its_line_save_follows_the_room_on_the_volume(tmp_path, ma
     assert pod.values("save") == [rules]
     await pod.live.follow(wanted(f"maxmemory {maxmemory}", f"save {DEFAULT_SAVE_RULES}"))
     assert pod.values("save") == [DEFAULT_SAVE_RULES]
+
+
+@pytest.mark.parametrize(
+    ("maxmemory", "setting"), [("800mb", None), ("800mb", "900mb"), ("2gb", None), ("0", None)]
+)
+@pytest.mark.parametrize("is_in_file", [False, True])
+async def test_a_higher_maxmemory_does_not_make_the_next_pod_look_smaller(
+    tmp_path, maxmemory, setting, is_in_file
+):
+    pod = Pod(tmp_path, percent=75)
+    assert await pod.smaller_mb() is None
+    if setting:
+        pod.settings["maxmemory"] = setting
+        pod.config.hold({"maxmemory": pod.config.from_cluster("maxmemory", setting)})
+
+    if is_in_file:
+        await pod.live.follow(wanted(f"maxmemory {maxmemory}", percent=75))
+    else:
+        pod.argument = f"--set=maxmemory={maxmemory}"
+        await pod.live.follow(Wanted.of(Config.load(None, [f"maxmemory={maxmemory}"]), None))
+    assert await pod.smaller_mb() is None
+
+    pod.limit = "512Mi"
+    assert await pod.smaller_mb() == 462
+
+
+async def test_a_maxmemory_in_a_file_decides_the_size_of_the_next_pod(tmp_path, monkeypatch):
+    pod = Pod(tmp_path, "maxmemory 700mb")
+    assert await pod.smaller_mb() is None
+    pod.limit = "800Mi"
+    assert await pod.smaller_mb() is None
+
+    monkeypatch.setattr("client.inspection.node_view.data_usage", lambda _info: (200 * MB, 700 * MB))
+    await pod.live.follow(wanted("maxmemory 100mb"))
+    assert (pod.events, await pod.smaller_mb()) == (["DataDoesNotFit"], 100)
+    await pod.live.follow(wanted("maxmemory 700mb"))
+    assert await pod.smaller_mb() is None
 
 
 async def test_an_unreadable_configuration_is_reported_once_and_changes_nothing(autojump_clock):
