@@ -47,7 +47,7 @@ class NodePart(PodPart):
             assert isinstance(taken, int)
             self._nodes.note_maxmemory(taken, self._memory.limit_bytes)
         if "save" in names:
-            self._room.follow_owner(has_rules="save" in wanted.given)
+            self._room.follow_owner(wanted.values["save"], is_owners="save" in wanted.given)
 
     def _shortage(self, memory_bytes: int) -> str:
         config = self._node.config

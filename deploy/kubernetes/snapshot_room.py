@@ -19,6 +19,7 @@ from deploy.kubernetes.events import Record
 from deploy.kubernetes.memory_limit import container_limit_bytes
 from node.config.compression_parameters import COMPRESSION_FACTOR_MAX
 from node.config.config import Config
+from node.config.parameter_kinds import Value
 from node.config.persistence_parameters import DEFAULT_SAVE_RULES
 
 log = logging.getLogger("grapevine.pod")
@@ -60,9 +61,10 @@ class SnapshotRoom:
             self._is_reported = keeps_nothing
             await trio.sleep(POLL_INTERVAL_S)
 
-    def follow_owner(self, *, has_rules: bool) -> None:
-        """Call it after the configuration's `save` has changed. `has_rules`: it has such a line."""
-        self._is_owners, self._has_room = has_rules, True
+    def follow_owner(self, rules: Value, *, is_owners: bool) -> None:
+        """Call it after the configuration's `save` has changed. `is_owners`: it has such a line."""
+        self._is_owners, self._has_room = is_owners, True
+        self._config.reconfigure("save", rules)  # a size in the same change may have made us replace them
         self._decide(self._room_bytes())
 
     @property

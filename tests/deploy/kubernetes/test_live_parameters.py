@@ -113,6 +113,15 @@ async def test_without_its_line_save_follows_the_room_on_the_volume(tmp_path, ma
 
 
 @pytest.mark.parametrize(
+    ("before", "after", "rules"), [("1mb", "1000000gb", "10 1"), ("1000000gb", "100mb", "")]
+)
+async def test_a_new_save_line_holds_although_the_room_changes_with_it(tmp_path, before, after, rules):
+    pod = Pod(tmp_path, f"maxmemory {before}")
+    await pod.live.follow(wanted(f"maxmemory {after}", f'save "{rules}"'))
+    assert pod.values("save") == [rules]
+
+
+@pytest.mark.parametrize(
     ("maxmemory", "setting"), [("800mb", None), ("800mb", "900mb"), ("2gb", None), ("0", None)]
 )
 @pytest.mark.parametrize("is_in_file", [False, True])
