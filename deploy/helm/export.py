@@ -101,7 +101,7 @@ def _with_plain_arguments(text: str) -> str:
     text = text.replace("$(MEMORY_OPTION)", "--memory-percent=$(MEMORY_PERCENT)")
     for argument in re.findall(r'SAVE_OPTION: "(.*)"', text):
         text = text.replace("$(SAVE_OPTION)", argument)
-    return re.sub(r"(?m)^  \w+_OPTION: .*\n", "", text)
+    return re.sub(r"(?m)^  (\w+_OPTION|MEMORY_LIMIT): .*\n", "", text)
 
 
 def content(file: str) -> str:

@@ -30,6 +30,8 @@ IN_ARGUMENTS: Final = {
     "MEMORY_OPTION": "",
     "SAVE_OPTION": "",
 }
+LIMIT_KEY: Final = "MEMORY_LIMIT"
+_FOR_THAT_LIMIT: Final = ("MAXMEMORY", "MEMORY_OPTION")
 _ARGUMENT: Final = re.compile("--memory-percent=[0-9]{1,3}|--set=.*")
 REQUEST_S: Final = 5.0
 DENIED_PAUSE_S: Final = 300.0
@@ -69,13 +71,17 @@ def mounted_directory(config: Config) -> Path | None:
 def restated(arguments: Sequence[str], before: Mapping[str, str], now: Mapping[str, str]) -> list[str]:
     """The arguments that a pod would get now. `before` has the variables from which it got its own.
 
+    With another memory limit, this pod is about to be replaced. It keeps its maxmemory, because the new share
+    of its old limit could be less than both the old and the new pods get.
+
     Raises:
         ConfigError: the parser of the command line would end the process for one of them.
     """
+    kept = () if before.get(LIMIT_KEY) == now.get(LIMIT_KEY) else _FOR_THAT_LIMIT
     replaced = {
         start + before[key]: start + now[key]
         for key, start in IN_ARGUMENTS.items()
-        if key in before and key in now
+        if key in before and key in now and key not in kept
     }
     for argument in replaced.values():
         if not _ARGUMENT.fullmatch(argument):

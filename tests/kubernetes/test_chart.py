@@ -31,6 +31,7 @@ from deploy.helm.export import (
     documents,
     render,
 )
+from deploy.kubernetes.stated_config import LIMIT_KEY
 from deploy.spec.settings import SharedSettings
 from manage.kubernetes.kustomization import Object, build
 from node.config.config import Config
@@ -226,6 +227,12 @@ def test_pods_restart_only_for_settings_that_they_read_at_start(
         for values in (installed, f"{installed},{change}")
     )
     assert (before != after) == restarts
+
+
+def test_running_nodes_learn_of_another_memory_limit_and_routers_go_on() -> None:
+    before, after = rendered(), rendered("--set=resources.limits.memory=512Mi")
+    assert after["ConfigMap/a-grapevine"]["data"][LIMIT_KEY] == str(512 << 20)
+    assert after["StatefulSet/a-grapevine-router"] == before["StatefulSet/a-grapevine-router"]
 
 
 @pytest.mark.parametrize(("version", "pause_s"), [("1.33.9-eks-1", 36), ("1.34.0", 0)])

@@ -205,6 +205,13 @@ def test_a_new_argument_takes_the_place_of_the_old_one_unless_it_would_end_the_p
         restated(arguments, before, {"MEMORY_OPTION": "--memory-percent=half"})
 
 
+def test_a_share_of_another_memory_limit_is_left_to_the_next_pod():
+    before = {"MEMORY_LIMIT": "256", "MEMORY_OPTION": "--memory-percent=75", "SAVE_OPTION": "--set=save=9 1"}
+    now = {"MEMORY_LIMIT": "4096", "MEMORY_OPTION": "--memory-percent=50", "SAVE_OPTION": "--set=save=5 1"}
+    arguments = [before["MEMORY_OPTION"], before["SAVE_OPTION"]]
+    assert restated(arguments, before, now) == ["--memory-percent=75", "--set=save=5 1"]
+
+
 @pytest.mark.extended
 def test_real_pods_follow_their_files_and_evict_only_on_request(tmp_path):
     def state(name, text):

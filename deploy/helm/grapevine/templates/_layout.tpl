@@ -162,6 +162,7 @@ SCALE_BY_POD_COUNT: "yes"
 {{- end }}
 CLUSTER_MODE: {{ $layout.clusterMode }}
 MEMORY_PERCENT: {{ quote .Values.memoryPercent }}
+MEMORY_LIMIT: {{ include "grapevine.limitBytes" . | quote }}{{/* a running pod with another one keeps its maxmemory */}}
 TERMINATION_GRACE_SECONDS: {{ int $layout.graceSeconds | quote }}
 {{- if or .Values.maxmemory $layout.memcached }}
 MAXMEMORY: {{ .Values.maxmemory | default (div (mul (include "grapevine.limitBytes" .) .Values.memoryPercent) 100) | quote }}
@@ -200,7 +201,7 @@ grapevine.conf: |
 {{- $layout := include "grapevine.layout" . | fromYaml }}
 {{- /* Members follow a new shard count without a restart, and any shape if they may read the ConfigMap. */}}
 {{- $data := omit (include "grapevine.settings" . | fromYaml) "SHARDS" "SCALE_BY_POD_COUNT" ($layout.hasRole | ternary "REPLICAS" "") }}
-{{- $data = omit $data "MEMORY_PERCENT" "MAXMEMORY" "MEMORY_OPTION" "SAVE_OPTION" "ALLOW_EVICTION" "MEMCACHED_NODES" }}
+{{- $data = omit $data "MEMORY_PERCENT" "MEMORY_LIMIT" "MAXMEMORY" "MEMORY_OPTION" "SAVE_OPTION" "ALLOW_EVICTION" "MEMCACHED_NODES" }}
 {{- $live := (.Files.Get "parameters.json" | fromJson).live }}
 {{- $lines := list }}
 {{- range get $data "grapevine.conf" | splitList "\n" }}
