@@ -52,7 +52,7 @@ from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.router_turn import CALM_S, NAMED_CALM_S, STAGE_FIELD, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.kubernetes.snapshot_room import SnapshotRoom
-from deploy.kubernetes.stated_config import CONFIG_KEY, StatedConfig, mounted_directory, restated
+from deploy.kubernetes.stated_config import CONFIG_KEY, StatedConfig, expanded, mounted_directory, restated
 from deploy.kubernetes.stateful_set import StatefulSet
 from foundation.slots import SLOT_COUNT
 from gossip.machine import UNKNOWN_MACHINE
@@ -153,6 +153,7 @@ def parser() -> argparse.ArgumentParser:
 
 def main(argv: Sequence[str], start_console: StartConsole | None = None) -> int:
     """Runs one process until a signal. Returns the exit status. A user error is one line on stderr."""
+    argv = expanded(argv, os.environ)
     options = parser().parse_args(argv)
     log_to_stderr()
     keep_pages()

@@ -68,6 +68,19 @@ def mounted_directory(config: Config) -> Path | None:
     return directory if directory and directory.exists() else None
 
 
+def expanded(arguments: Sequence[str], variables: Mapping[str, str]) -> list[str]:
+    """Mends the arguments that Kubernetes has left as `$(KEY)`, because the ConfigMap has lost that key.
+
+    That happens to a container which restarts before a rollout has reached its pod, as in a rollback to 0.13.
+    """
+    mended: dict[str, list[str]] = {"$(SAVE_OPTION)": []}
+    if maxmemory := variables.get("MAXMEMORY"):
+        mended["$(MEMORY_OPTION)"] = [f"--set=maxmemory={maxmemory}"]
+    elif percent := variables.get("MEMORY_PERCENT"):
+        mended["$(MEMORY_OPTION)"] = [f"--memory-percent={percent}"]
+    return [word for each in arguments for word in mended.get(each, [each])]
+
+
 def restated(arguments: Sequence[str], before: Mapping[str, str], now: Mapping[str, str]) -> list[str]:
     """The arguments that a pod would get now. `before` has the variables from which it got its own.
 

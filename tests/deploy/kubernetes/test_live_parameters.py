@@ -213,6 +213,17 @@ def test_a_share_of_another_memory_limit_is_left_to_the_next_pod():
 
 
 @pytest.mark.extended
+def test_a_container_starts_again_while_a_rollback_has_taken_its_variables(tmp_path):
+    with LoopbackPods(tmp_path, 0) as pods:
+        pods.variables = {"MEMORY_PERCENT": "75", "MAXMEMORY": "100mb"}
+        pods.arguments = ["$(MEMORY_OPTION)", "$(SAVE_OPTION)"]
+        pods.start(0)
+        pods.wait(lambda: pods.page(0, "readyz") or pods.processes[0].poll(), "its start")
+        assert pods.processes[0].poll() is None, pods.log()
+        assert pods.call(0, "INFO", "memory")["maxmemory"] == 100 * MB
+
+
+@pytest.mark.extended
 def test_real_pods_follow_their_files_and_evict_only_on_request(tmp_path):
     def state(name, text):
         (tmp_path / "new").write_text(text)
