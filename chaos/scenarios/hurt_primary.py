@@ -6,7 +6,7 @@ A round:
     choose       the primary of the shard that the seed has chosen; prove which process it is
     hurt         SIGKILL, or SIGSTOP and after a while SIGCONT, or CLUSTER FAILOVER at its best replica
     heal         wait until the cluster is healthy again: promoted, restarted or thawed, in sync
-    settle       a moment more, so that an outage at the very end of the healing is fully measured
+    settle       a moment more, and until each shard acknowledges a write, so that no outage is cut short
     check        read back every write that was acknowledged this round
 
 The same seed picks the same shards in every run. `prepare` does all that can refuse, and changes nothing.
@@ -35,6 +35,7 @@ from chaos.scenarios.watch import (
     NotWhole,
     Subject,
     Timeouts,
+    await_writes,
     examine,
     owner_of,
     poll,
@@ -304,9 +305,10 @@ class _Rounds:
         self._say(f"{title}: {plan.fault.value} {name} ({primary.slot_count} slots)")
 
         hurt_ms, trouble = await self._hurt_and_heal(primary, successor)
-        healed_ms = None if trouble else self.clock_ms() - hurt_ms
+        healed_ms = self.clock_ms() - hurt_ms
         promoted = await self._owner_in(await poll(subject.way.members) if trouble else subject.view, primary)
         await trio.sleep(plan.settle_ms / 1000)
+        trouble = trouble or await self._without_writes()
 
         writes, to_ms = list(self.history.since(first_index)), self.clock_ms()
         gaps = {each.index: longest_gap(writes, each.index, from_ms, to_ms) for each in subject.groups}
@@ -321,7 +323,7 @@ class _Rounds:
                 replica_ids=frozenset(line.id for line in before.replicas_of(primary.id)),
                 replica_lag_bytes=lag_bytes,
                 promoted=promoted,
-                healed_ms=healed_ms,
+                healed_ms=None if trouble else healed_ms,
                 victim_gap=victim_gap,
                 other_gap=max(gaps.values(), key=lambda gap: gap.length_ms, default=Gap(from_ms, from_ms)),
                 hurt_ms=hurt_ms,
@@ -356,6 +358,13 @@ class _Rounds:
         if any(node.info.get("run_id") == killed_run for node in subject.view.nodes.values()):
             raise Refused(f"the order to kill {self.names[primary.address]} has not arrived")
         return hurt_ms, None
+
+    async def _without_writes(self) -> NotWhole | None:
+        try:
+            await await_writes(self._subject.groups, self.history, self._plan.timeouts)
+        except NotWhole as error:
+            return error
+        return None
 
     async def _owner_in(self, view: ClusterView, former: NodeLine) -> Address | None:
         """The primary of its slots. If that is still the same member, it has its former address here."""

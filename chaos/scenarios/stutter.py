@@ -29,6 +29,7 @@ from chaos.scenarios.watch import (
     NotWhole,
     Subject,
     Timeouts,
+    await_writes,
     examine,
     owner_of,
     poll,
@@ -138,7 +139,7 @@ async def perform(prepared: Prepared, say: Callable[[str], None], stop: trio.Can
             busy_cores(os.cpu_count() or 1 if plan.busy is None else plan.busy),
             writing(plan, subject.groups, subject.way, history, freezes.clock_ms),
         ):
-            ended_early = await freezes.make()
+            ended_early = await freezes.make(history)
 
     try:
         await subject.heal(plan.timeouts, say)
@@ -176,7 +177,7 @@ class _Freezes:
     def clock_ms(self) -> float:
         return (trio.current_time() - self._began_s) * 1000
 
-    async def make(self) -> str:
+    async def make(self, history: History) -> str:
         """Returns the reason for an early end, or ''."""
         plan, subject, victims = self._prepared.plan, self._prepared.subject, self._prepared.victims
         rng, owners = random.Random(plan.seed), [group.primary for group in subject.groups]
@@ -204,7 +205,14 @@ class _Freezes:
             ]
             if moved or self.count % 50 == 0:
                 self._say(f"{when}: {self.count} freezes, {len(self.failovers)} failovers")
-        return ""
+
+        ended_early = ""
+        try:
+            await await_writes(subject.groups, history, plan.timeouts)
+        except NotWhole as error:
+            ended_early = str(error)
+        self.to_ms = self.clock_ms()
+        return ended_early
 
 
 @asynccontextmanager

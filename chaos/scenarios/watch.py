@@ -30,6 +30,7 @@ from client.topology import Address, NodeLine, parse_nodes
 from node.engine.structures.whole_databases import home_of
 
 POLL_INTERVAL_S: Final = 0.2
+WRITES_POLL_INTERVAL_S: Final = 0.02
 POLL_TIMEOUT_MS: Final = 1_000  # a frozen node delays each poll, and so the measured recovery, by this much
 ASK_TIMEOUT_MS: Final = 5_000
 REDIRECT_PROBES: Final = 16
@@ -347,6 +348,30 @@ async def writing(
             raise NoWrites("some shard acknowledges no write at all")
         yield
         nursery.cancel_scope.cancel()
+
+
+async def await_writes(groups: Sequence[SlotGroup], history: History, timeouts: Timeouts) -> None:
+    """Waits until each shard acknowledges another write, so that no measurement ends within a gap.
+
+    Raises:
+        NotWhole: some shard does not, although its members may look healthy.
+    """
+    reasons = {each.index: "no reply" for each in groups}
+    with trio.move_on_after(timeouts.whole_ms / 1000):
+        while reasons:
+            seen = len(history)
+            await trio.sleep(WRITES_POLL_INTERVAL_S)
+            for write in history.since(seen):
+                if write.outcome is WriteOutcome.ACKNOWLEDGED:
+                    reasons.pop(write.group, None)
+                elif write.group in reasons:
+                    reasons[write.group] = write.detail
+
+    if reasons:
+        raise NotWhole(
+            f"no write is acknowledged for {timeouts.whole_ms / 1000:.0f} s",
+            [f"shard {index + 1}: {reason}" for index, reason in reasons.items()],
+        )
 
 
 async def read_back(

@@ -5,6 +5,7 @@ import os
 import pty
 import signal
 import subprocess
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -40,6 +41,16 @@ def start(cluster, scenario, *words, **options):
 
 def key_count(cluster):
     return cluster.node(cluster.primaries()[0].port).dbsize()
+
+
+@contextmanager
+def set_locally(node, name, value):
+    before = node.config_get(name)[name]
+    node.config_set(name, value)
+    try:
+        yield
+    finally:
+        node.config_set(name, before)
 
 
 def state_of(pid):
@@ -144,6 +155,15 @@ def test_a_loss_that_only_the_last_check_finds_shows_in_its_row(cluster):
     report = json.loads(output[output.index("{\n") :])
     assert (process.returncode, report["missing_keys"]) == (1, [key.decode()])
     assert [len(each["missing"]) for each in report["rounds"]] == [1, 0]
+
+
+def test_a_successor_that_refuses_all_writes_fails_the_run(cluster):
+    (replica,) = set(cluster.ports) - {cluster.primaries()[0].port}
+    with set_locally(cluster.node(replica), "min-replicas-to-write", 5):
+        run = chaos(cluster, "hand-over", "--rounds", "2", "--whole-limit-s", "6", "--max-gap-ms", "6000")
+
+    assert run.returncode == 1, run.stdout + run.stderr
+    assert ("NOREPLICAS" in run.stdout, "round 2 of 2" in run.stdout) == (True, False)
 
 
 @pytest.mark.long
