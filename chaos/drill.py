@@ -52,14 +52,15 @@ def drill(plan: Plan, peer: PeerOptions | None, options: argparse.Namespace) -> 
     except* EXPECTED as group:
         errors = list(_leaves(group))
 
-    if run.result is not None:
-        run.report(run.result)
-        return judge(run.result).status
+    text = "; ".join(dict.fromkeys(filter(None, map(str, errors))))
+    if run.begun is not None:  # also after a second signal, or without the connection to the pods
+        result = run.begun.result()
+        result = replace(result, ended_early=text or result.ended_early)
+        run.report(result)
+        return judge(result).status
     if run.is_described:
         return 0
-
-    text = "; ".join(dict.fromkeys(filter(None, map(str, errors))))
-    return refuse(text or "interrupted", 2 if text and not run.has_begun else 3)
+    return refuse(text, 2) if text else refuse("interrupted", 3)
 
 
 def refuse(text: str, status: int = 2) -> int:
@@ -71,7 +72,7 @@ class _Drill:
     """
     Attributes:
         is_described: a dry run has come to its end.
-        has_begun: the cluster may have got writes.
+        begun: from the time that the cluster may have got writes.
     """
 
     def __init__(self, peer: PeerOptions | None, options: argparse.Namespace) -> None:
@@ -79,8 +80,8 @@ class _Drill:
         self._console = Console(stderr=options.json, highlight=False)
         self._say = partial(self._console.print, markup=False, emoji=False, soft_wrap=True)
         self._scopes: list[trio.CancelScope] = []
-        self.is_described = self.has_begun = False
-        self.result: Result | None = None
+        self.is_described = False
+        self.begun: hurt_primary.Run | stutter.Run | None = None
 
     async def until_interrupted(self, plan: Plan) -> None:
         """The first signal ends the faults, and the second also the last check."""
@@ -107,12 +108,13 @@ class _Drill:
             if await self._ask(is_here=isinstance(place, ThisMachine) and is_loopback(entry.host)):
                 await prepared.subject.heal(plan.timeouts, self._say)  # the answer may have taken long
 
-            self.has_begun, stop = True, trio.CancelScope()
+            stop = trio.CancelScope()
             self._scopes.append(stop)
             if isinstance(prepared, stutter.Prepared):
-                self.result = await stutter.perform(prepared, self._say, stop)
+                self.begun = stutter.Run(prepared, self._say)
             else:
-                self.result = await hurt_primary.perform(prepared, self._say, stop)
+                self.begun = hurt_primary.Run(prepared, self._say)
+            await self.begun.perform(stop)
 
     async def _describe(self, prepared: Prepared, place: Place) -> None:
         options, subject = self._options, prepared.subject

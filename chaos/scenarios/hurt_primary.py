@@ -14,6 +14,7 @@ The same seed picks the same shards in every run. `prepare` does all that can re
 
 import random
 from bisect import bisect
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -30,6 +31,7 @@ from chaos.places.local import ThisMachine
 from chaos.places.place import Place
 from chaos.scenarios.timings import Timings
 from chaos.scenarios.watch import (
+    NOT_CHECKED,
     POLL_TIMEOUT_MS,
     CannotBegin,
     NotWhole,
@@ -204,35 +206,9 @@ async def prepare(plan: Plan, say: Callable[[str], None]) -> Prepared:
 
 async def run(plan: Plan, say: Callable[[str], None]) -> Result:
     """Runs the scenario against a running cluster. `say` gets one line for each step. Raises as `prepare`."""
-    return await perform(await prepare(plan, say), say, trio.CancelScope())
-
-
-async def perform(prepared: Prepared, say: Callable[[str], None], stop: trio.CancelScope) -> Result:
-    """Makes the rounds. Cancelling `stop` ends them, and the writes are still checked. Raises NoWrites."""
-    plan, subject = prepared.plan, prepared.subject
-    rounds = _Rounds(plan, subject, say)
-    ended_early = "interrupted"
-    with stop:
-        async with writing(plan, subject.groups, subject.way, rounds.history, rounds.clock_ms):
-            ended_early = await rounds.make(prepared.victims)
-
-    say("reading every acknowledged write back")
-    writes = list(rounds.history.since(0))
-    losses, refusals, unread = await read_back(subject.way, writes, plan.timeouts, plan.op_timeout_ms)
-    earlier = (loss for each in rounds.results for loss in each.losses)
-    all_losses = tuple({loss.write.key: loss for loss in (*earlier, *losses)}.values())
-    all_refusals = (*(write for each in rounds.results for write in each.false_refusals), *refusals)
-    return Result(
-        plan=plan,
-        timings=subject.timings,
-        names=rounds.names,
-        rounds=rounds.with_losses(all_losses),
-        losses=all_losses,
-        false_refusals=tuple({write.key: write for write in all_refusals}.values()),
-        unread=unread,
-        acknowledged=tally(writes)[WriteOutcome.ACKNOWLEDGED],
-        ended_early=ended_early,
-    )
+    whole = Run(await prepare(plan, say), say)
+    await whole.perform(trio.CancelScope())
+    return whole.result()
 
 
 async def _check_may_hand_over(address: Address) -> None:
@@ -260,61 +236,94 @@ async def _check_durability(plan: Plan, addresses: Sequence[Address]) -> None:
             )
 
 
-class _Rounds:
-    """The rounds of one run, and what they have shown so far."""
+class Run:
+    """The rounds of one run. It has a result at any time, whatever ends it."""
 
-    def __init__(self, plan: Plan, subject: Subject, say: Callable[[str], None]) -> None:
-        self._plan, self._subject, self._say = plan, subject, say
+    def __init__(self, prepared: Prepared, say: Callable[[str], None]) -> None:
+        self._plan, self._subject, self._victims = prepared.plan, prepared.subject, prepared.victims
+        self._say = say
         self._began_s = trio.current_time()
         self._starts_ms: list[float] = []
-        self.history = History()
-        self.results: list[RoundResult] = []
-        self.names: dict[Address, str] = {}
+        self._history = History()
+        self._rounds: list[RoundResult] = []
+        self._names: dict[Address, str] = {}
+        self._losses: dict[bytes, Loss] = {}
+        self._false_refusals: dict[bytes, Write] = {}
+        self._ended_early, self._unread = "interrupted", NOT_CHECKED
 
-    def clock_ms(self) -> float:
+    async def perform(self, stop: trio.CancelScope) -> None:
+        """Cancelling `stop` ends the rounds, and the writes are still checked. Raises NoWrites."""
+        subject = self._subject
+        with stop:
+            async with writing(self._plan, subject.groups, subject.way, self._history, self._clock_ms):
+                self._ended_early = await self._make_rounds()
+
+        self._say("reading every acknowledged write back")
+        _, self._unread = await self._check(list(self._history.since(0)))
+
+    def result(self) -> Result:
+        # A round's writes last until the next one starts, also if that is unfinished.
+        by_round: defaultdict[int, list[Loss]] = defaultdict(list)
+        for loss in self._losses.values():
+            by_round[bisect(self._starts_ms, loss.write.ended_ms, lo=1)].append(loss)
+
+        return Result(
+            plan=self._plan,
+            timings=self._subject.timings,
+            names=self._names,
+            rounds=tuple(replace(each, losses=tuple(by_round[each.number])) for each in self._rounds),
+            losses=tuple(self._losses.values()),
+            false_refusals=tuple(self._false_refusals.values()),
+            unread=self._unread,
+            acknowledged=self._history.outcomes.acknowledged,
+            ended_early=self._ended_early,
+        )
+
+    def _clock_ms(self) -> float:
         return (trio.current_time() - self._began_s) * 1000
 
-    async def make(self, victims: Sequence[Victim]) -> str:
+    async def _make_rounds(self) -> str:
         """Returns the reason for an early end, or ''."""
-        for number, victim in enumerate(victims, 1):
+        for number, victim in enumerate(self._victims, 1):
             try:
                 await self._round(number, victim)
             except (NotWhole, Refused) as error:
                 return str(error)
         return ""
 
-    def with_losses(self, losses: Sequence[Loss]) -> tuple[RoundResult, ...]:
-        """The results, each with the losses among the writes from its start to the next one's."""
-        by_round: list[list[Loss]] = [[] for _ in self.results]
-        for loss in losses if self.results else ():
-            by_round[bisect(self._starts_ms, loss.write.ended_ms, 1, len(by_round)) - 1].append(loss)
-        return tuple(
-            replace(each, losses=tuple(own)) for each, own in zip(self.results, by_round, strict=True)
+    async def _check(self, writes: Sequence[Write]) -> tuple[tuple[Write, ...], str]:
+        """Notes what `read_back` finds. Returns the false refusals, and why it could not read."""
+        plan = self._plan
+        losses, refusals, unread = await read_back(
+            self._subject.way, writes, plan.timeouts, plan.op_timeout_ms
         )
+        self._losses |= {loss.write.key: loss for loss in losses}
+        self._false_refusals |= {write.key: write for write in refusals}
+        return refusals, unread
 
     async def _round(self, number: int, victim: Victim) -> None:
         """Raises NotWhole or Refused. A round that has hurt its victim has a result even then."""
         plan, subject, title = self._plan, self._subject, f"round {number} of {self._plan.rounds}"
-        first_index, from_ms = len(self.history), self.clock_ms()
+        first_index, from_ms = len(self._history), self._clock_ms()
         self._starts_ms.append(from_ms)
         await trio.sleep(plan.warm_up_ms / 1000)
 
         before = await poll(subject.way.members)
         primary, lag_bytes, successor = _present_primary(before, victim)
-        self.names[primary.address] = name = await plan.place.name_of(primary.address)
+        self._names[primary.address] = name = await plan.place.name_of(primary.address)
         self._say(f"{title}: {plan.fault.value} {name} ({primary.slot_count} slots)")
 
         hurt_ms, trouble = await self._hurt_and_heal(primary, successor)
-        healed_ms = self.clock_ms() - hurt_ms
+        healed_ms = self._clock_ms() - hurt_ms
         promoted = await self._owner_in(await poll(subject.way.members) if trouble else subject.view, primary)
         await trio.sleep(plan.settle_ms / 1000)
         trouble = trouble or await self._without_writes()
 
-        writes, to_ms = list(self.history.since(first_index)), self.clock_ms()
+        writes, to_ms = list(self._history.since(first_index)), self._clock_ms()
         gaps = {each.index: longest_gap(writes, each.index, from_ms, to_ms) for each in subject.groups}
         victim_gap = gaps.pop(victim.group.index)
-        losses, refusals, unread = await read_back(subject.way, writes, plan.timeouts, plan.op_timeout_ms)
-        self.results.append(
+        refusals, unread = await self._check(writes)
+        self._rounds.append(
             RoundResult(
                 number=number,
                 victim=primary.address,
@@ -328,7 +337,7 @@ class _Rounds:
                 other_gap=max(gaps.values(), key=lambda gap: gap.length_ms, default=Gap(from_ms, from_ms)),
                 hurt_ms=hurt_ms,
                 counts=tally(writes),
-                losses=tuple(losses),
+                losses=(),
                 false_refusals=refusals,
                 unread=unread,
             )
@@ -339,13 +348,13 @@ class _Rounds:
     async def _hurt_and_heal(self, primary: NodeLine, successor: Address) -> tuple[float, NotWhole | None]:
         """Returns the time of the fault, and why the cluster has not healed. Raises Refused."""
         plan, subject = self._plan, self._subject
-        hurt_ms, killed_run = self.clock_ms(), ""
+        hurt_ms, killed_run = self._clock_ms(), ""
         try:
             if plan.fault is Fault.HAND_OVER:
                 await _hand_over(successor, plan.timeouts.restart_ms)
             else:
                 async with hand_on(primary, plan.place) as hand:
-                    hurt_ms = self.clock_ms()
+                    hurt_ms = self._clock_ms()
                     if plan.fault is Fault.KILL:
                         killed_run = hand.run_id
                         await hand.kill()
@@ -356,12 +365,12 @@ class _Rounds:
             return hurt_ms, error
 
         if any(node.info.get("run_id") == killed_run for node in subject.view.nodes.values()):
-            raise Refused(f"the order to kill {self.names[primary.address]} has not arrived")
+            raise Refused(f"the order to kill {self._names[primary.address]} has not arrived")
         return hurt_ms, None
 
     async def _without_writes(self) -> NotWhole | None:
         try:
-            await await_writes(self._subject.groups, self.history, self._plan.timeouts)
+            await await_writes(self._subject.groups, self._history, self._plan.timeouts)
         except NotWhole as error:
             return error
         return None
@@ -373,7 +382,7 @@ class _Rounds:
             return former.address
         if owner is not None:
             with suppress(Refused):  # its address names it then
-                self.names[owner] = await self._plan.place.name_of(owner)
+                self._names[owner] = await self._plan.place.name_of(owner)
         return owner
 
 

@@ -25,6 +25,7 @@ from chaos.faults.processes import Refused
 from chaos.places.local import ThisMachine
 from chaos.scenarios.timings import Timings
 from chaos.scenarios.watch import (
+    NOT_CHECKED,
     POLL_TIMEOUT_MS,
     NotWhole,
     Subject,
@@ -124,66 +125,73 @@ async def prepare(plan: Plan, say: Callable[[str], None]) -> Prepared:
 
 async def run(plan: Plan, say: Callable[[str], None]) -> Result:
     """Runs the scenario against a running cluster. `say` gets one line for each step. Raises as `prepare`."""
-    return await perform(await prepare(plan, say), say, trio.CancelScope())
+    whole = Run(await prepare(plan, say), say)
+    await whole.perform(trio.CancelScope())
+    return whole.result()
 
 
-async def perform(prepared: Prepared, say: Callable[[str], None], stop: trio.CancelScope) -> Result:
-    """Makes the freezes. Cancelling `stop` ends them, and the writes are still checked. Raises NoWrites."""
-    plan, subject = prepared.plan, prepared.subject
-    epoch_before = await _epoch(subject.way.members) or 0
-    freezes, history = _Freezes(prepared, say), History()
-
-    ended_early = "interrupted"
-    with stop:
-        async with (
-            busy_cores(os.cpu_count() or 1 if plan.busy is None else plan.busy),
-            writing(plan, subject.groups, subject.way, history, freezes.clock_ms),
-        ):
-            ended_early = await freezes.make(history)
-
-    try:
-        await subject.heal(plan.timeouts, say)
-    except NotWhole as error:
-        ended_early = str(error)
-    writes = list(history.since(0))
-    losses, refusals, unread = await read_back(subject.way, writes, plan.timeouts, plan.op_timeout_ms)
-    gaps = (longest_gap(writes, each.index, freezes.from_ms, freezes.to_ms) for each in subject.groups)
-    return Result(
-        plan=plan,
-        timings=subject.timings,
-        freezes=freezes.count,
-        frozen_ms=freezes.frozen_ms,
-        failovers=tuple(freezes.failovers),
-        epochs=(epoch_before, await _epoch(subject.way.members) or epoch_before),
-        gap_ms=max(gap.length_ms for gap in gaps),
-        counts=tally(writes),
-        losses=tuple(losses),
-        false_refusals=refusals,
-        unread=unread,
-        ended_early=ended_early,
-    )
-
-
-class _Freezes:
-    """The freezes of one run, and what they have shown so far."""
+class Run:
+    """The freezes of one run. It has a result at any time, whatever ends it."""
 
     def __init__(self, prepared: Prepared, say: Callable[[str], None]) -> None:
         self._prepared, self._say = prepared, say
         self._began_s = trio.current_time()
-        self.count = 0
-        self.frozen_ms = self.from_ms = self.to_ms = 0.0
-        self.failovers: list[str] = []
+        self._history = History()
+        self._count = self._epoch_before = self._epoch_after = 0
+        self._frozen_ms = self._from_ms = self._to_ms = 0.0
+        self._failovers: list[str] = []
+        self._losses: list[Loss] = []
+        self._false_refusals: tuple[Write, ...] = ()
+        self._ended_early, self._unread = "interrupted", NOT_CHECKED
 
-    def clock_ms(self) -> float:
+    async def perform(self, stop: trio.CancelScope) -> None:
+        """Cancelling `stop` ends the freezes, and the writes are still checked. Raises NoWrites."""
+        plan, subject = self._prepared.plan, self._prepared.subject
+        self._epoch_before = self._epoch_after = await _epoch(subject.way.members) or 0
+        with stop:
+            async with (
+                busy_cores(os.cpu_count() or 1 if plan.busy is None else plan.busy),
+                writing(plan, subject.groups, subject.way, self._history, self._clock_ms),
+            ):
+                self._ended_early = await self._make_freezes()
+
+        try:
+            await subject.heal(plan.timeouts, self._say)
+        except NotWhole as error:
+            self._ended_early = str(error)
+        self._epoch_after = await _epoch(subject.way.members) or self._epoch_before
+        self._losses, self._false_refusals, self._unread = await read_back(
+            subject.way, list(self._history.since(0)), plan.timeouts, plan.op_timeout_ms
+        )
+
+    def result(self) -> Result:
+        subject, writes = self._prepared.subject, list(self._history.since(0))
+        gaps = (longest_gap(writes, each.index, self._from_ms, self._to_ms) for each in subject.groups)
+        return Result(
+            plan=self._prepared.plan,
+            timings=subject.timings,
+            freezes=self._count,
+            frozen_ms=self._frozen_ms,
+            failovers=tuple(self._failovers),
+            epochs=(self._epoch_before, self._epoch_after),
+            gap_ms=max(gap.length_ms for gap in gaps),
+            counts=tally(writes),
+            losses=tuple(self._losses),
+            false_refusals=self._false_refusals,
+            unread=self._unread,
+            ended_early=self._ended_early,
+        )
+
+    def _clock_ms(self) -> float:
         return (trio.current_time() - self._began_s) * 1000
 
-    async def make(self, history: History) -> str:
+    async def _make_freezes(self) -> str:
         """Returns the reason for an early end, or ''."""
         plan, subject, victims = self._prepared.plan, self._prepared.subject, self._prepared.victims
         rng, owners = random.Random(plan.seed), [group.primary for group in subject.groups]
-        self.from_ms = self.to_ms = self.clock_ms()
+        self._from_ms = self._to_ms = self._clock_ms()
 
-        while self.to_ms - self.from_ms < plan.seconds * 1000:
+        while self._to_ms - self._from_ms < plan.seconds * 1000:
             next_s = trio.current_time() + plan.pause_ms / 1000
             victim, still_ms = (
                 victims[rng.randrange(len(victims))],
@@ -195,23 +203,23 @@ class _Freezes:
                     await hand.freeze(still_ms)
             except Refused as error:
                 return str(error)
-            self.count, self.frozen_ms = self.count + 1, self.frozen_ms + still_ms
+            self._count, self._frozen_ms = self._count + 1, self._frozen_ms + still_ms
 
             moved = await _moved(subject.way.members, subject.groups, owners)
-            self.to_ms = self.clock_ms()
-            when = f"after {self.to_ms / 1000:.1f} s"
-            self.failovers += [
+            self._to_ms = self._clock_ms()
+            when = f"after {self._to_ms / 1000:.1f} s"
+            self._failovers += [
                 f"{when}, {victim.address} frozen for {still_ms:.0f} ms: {each}" for each in moved
             ]
-            if moved or self.count % 50 == 0:
-                self._say(f"{when}: {self.count} freezes, {len(self.failovers)} failovers")
+            if moved or self._count % 50 == 0:
+                self._say(f"{when}: {self._count} freezes, {len(self._failovers)} failovers")
 
         ended_early = ""
         try:
-            await await_writes(subject.groups, history, plan.timeouts)
+            await await_writes(subject.groups, self._history, plan.timeouts)
         except NotWhole as error:
             ended_early = str(error)
-        self.to_ms = self.clock_ms()
+        self._to_ms = self._clock_ms()
         return ended_early
 
 

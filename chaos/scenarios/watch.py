@@ -35,6 +35,7 @@ POLL_TIMEOUT_MS: Final = 1_000  # a frozen node delays each poll, and so the mea
 ASK_TIMEOUT_MS: Final = 5_000
 REDIRECT_PROBES: Final = 16
 PASSING_ERRORS: Final = ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "NOREPLICAS")  # as of a new cluster
+NOT_CHECKED: Final = "the run was broken off"
 NOT_HEALED: Final = (
     MEMBER_STATES - {ProblemKind.NOT_SERVING, ProblemKind.NO_SLOTS} | CONVERGENCE | {ProblemKind.NO_ANSWER}
 )

@@ -166,6 +166,35 @@ def test_a_successor_that_refuses_all_writes_fails_the_run(cluster):
     assert ("NOREPLICAS" in run.stdout, "round 2 of 2" in run.stdout) == (True, False)
 
 
+def test_the_finished_rounds_are_judged_even_without_a_last_check(cluster):
+    with start(cluster, "hand-over", "--rounds", "9", "--max-gap-ms", "1") as process:
+        assert any(line.startswith("round 2 of 9") for line in process.stdout)
+        for number in (signal.SIGSTOP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):
+            process.send_signal(number)
+        output = process.stdout.read()
+
+    assert process.returncode == 1, output
+    assert "The last check could not be made" in output
+    assert "FAILED: round 1: " in output
+
+
+def test_a_loss_of_an_unfinished_round_is_in_no_other_row(cluster):
+    with start(cluster, "hand-over", "--rounds", "9", "--writers", "1", "--json") as process:
+        assert any(line.startswith("round 2 of 9") for line in process.stdout)
+        process.send_signal(signal.SIGSTOP)
+        try:
+            proxy = cluster.node(cluster.proxy_port)
+            key = sorted(proxy.keys(), key=lambda each: int(each.rpartition(b":")[2]))[-3]
+            assert proxy.delete(key) == 1
+        finally:
+            process.send_signal(signal.SIGTERM)
+            process.send_signal(signal.SIGCONT)
+        output = process.stdout.read()
+
+    report = json.loads(output[output.index("{\n") :])
+    assert (report["missing_keys"], report["rounds"][0]["missing"]) == ([key.decode()], [])
+
+
 @pytest.mark.long
 @pytest.mark.failure_detection
 @pytest.mark.parametrize("scenario", ["freeze-primary", "kill-primary"])
