@@ -133,6 +133,8 @@ class _Drill:
             self._say(f"  {line}")
         if subject.way.endpoint is not None:
             self._say(f"writes go through {subject.way.endpoint}, which leads to the primary")
+        if subject.evicted_before:
+            self._say("this cluster evicts keys, so the writes may push out some of yours")
 
         if options.dry_run and options.json:
             nodes = [str(each) for each in names]

@@ -51,6 +51,7 @@ def _checks_json(result: Result | stutter.Result) -> dict[str, Any]:
         "max_gap_ms": round(result.timings.gap_ms_max, 1),
         "missing": len(result.losses),
         "missing_keys": [loss.write.key.decode() for loss in result.losses],
+        "evicted": result.evicted,
         "false_refusals": len(result.false_refusals),
         "false_refusal_keys": [write.key.decode() for write in result.false_refusals],
         "unread": result.unread,

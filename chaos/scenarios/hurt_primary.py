@@ -40,7 +40,6 @@ from chaos.scenarios.watch import (
     await_writes,
     examine,
     owner_of,
-    poll,
     read_back,
     writing,
 )
@@ -135,6 +134,7 @@ class Result:
     unread: str
     acknowledged: int
     ended_early: str = ""
+    evicted: int = 0  # keys of anybody, during the run
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,6 +277,7 @@ class Run:
             unread=self._unread,
             acknowledged=self._history.outcomes.acknowledged,
             ended_early=self._ended_early,
+            evicted=self._subject.evicted,
         )
 
     def _clock_ms(self) -> float:
@@ -297,6 +298,8 @@ class Run:
         losses, refusals, unread = await read_back(
             self._subject.way, writes, plan.timeouts, plan.op_timeout_ms
         )
+        if losses:
+            await self._subject.look()
         self._losses |= {loss.write.key: loss for loss in losses}
         self._false_refusals |= {write.key: write for write in refusals}
         return refusals, unread
@@ -308,14 +311,14 @@ class Run:
         self._starts_ms.append(from_ms)
         await trio.sleep(plan.warm_up_ms / 1000)
 
-        before = await poll(subject.way.members)
+        before = await subject.look()
         primary, lag_bytes, successor = _present_primary(before, victim)
         self._names[primary.address] = name = await plan.place.name_of(primary.address)
         self._say(f"{title}: {plan.fault.value} {name} ({primary.slot_count} slots)")
 
         hurt_ms, trouble = await self._hurt_and_heal(primary, successor)
         healed_ms = self._clock_ms() - hurt_ms
-        promoted = await self._owner_in(await poll(subject.way.members) if trouble else subject.view, primary)
+        promoted = await self._owner_in(await subject.look() if trouble else subject.view, primary)
         await trio.sleep(plan.settle_ms / 1000)
         trouble = trouble or await self._without_writes()
 

@@ -97,6 +97,7 @@ class Result:
     false_refusals: tuple[Write, ...]
     unread: str
     ended_early: str = ""
+    evicted: int = 0  # keys of anybody, during the run
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +164,7 @@ class Run:
         self._losses, self._false_refusals, self._unread = await read_back(
             subject.way, list(self._history.since(0)), plan.timeouts, plan.op_timeout_ms
         )
+        await subject.look()
 
     def result(self) -> Result:
         subject, writes = self._prepared.subject, list(self._history.since(0))
@@ -180,6 +182,7 @@ class Run:
             false_refusals=self._false_refusals,
             unread=self._unread,
             ended_early=self._ended_early,
+            evicted=subject.evicted,
         )
 
     def _clock_ms(self) -> float:

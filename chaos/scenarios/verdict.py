@@ -40,11 +40,16 @@ def judge(result: Result | stutter.Result) -> Verdict:
     obstacles = [f"Ended early: {result.ended_early}"] if result.ended_early else []
     if result.unread:
         obstacles.append(f"The last check could not be made: {result.unread}")
+    if 0 < len(result.losses) <= result.evicted:
+        obstacles.append(
+            f"The missing writes prove no loss, because the nodes have evicted {result.evicted} keys."
+            " Give them more memory, or lower --rate"
+        )
     return Verdict(failures, notes, obstacles)
 
 
 def _damage(result: Result | stutter.Result) -> Iterator[str]:
-    if result.losses:
+    if len(result.losses) > result.evicted:
         yield f"{len(result.losses)} acknowledged writes are missing"
     if result.false_refusals:
         yield f"{len(result.false_refusals)} writes were refused, but were applied"

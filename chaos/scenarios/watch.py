@@ -8,7 +8,7 @@ import random
 import re
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, Protocol
 
@@ -246,12 +246,35 @@ class Subject:
     Attributes:
         view: from the last time that it was healthy.
         groups: the shards that get writes.
+        evicted_before: how many keys the members had evicted at the start.
     """
 
     view: ClusterView
     way: Way
     groups: Sequence[SlotGroup]
     timings: Timings
+    evicted_before: int = field(init=False)
+    _evicted_by_run: dict[str, int] = field(init=False, default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._note_evictions(self.view)
+        self.evicted_before = sum(self._evicted_by_run.values())
+
+    @property
+    def evicted(self) -> int:
+        """How many keys the members have evicted since the start, as of the last `look`."""
+        return sum(self._evicted_by_run.values()) - self.evicted_before
+
+    async def look(self) -> ClusterView:
+        """The current view."""
+        view = await poll(self.way.members)
+        self._note_evictions(view)
+        return view
+
+    def _note_evictions(self, view: ClusterView) -> None:
+        """A restarted member counts from 0 again."""
+        for node in view.nodes.values():
+            self._evicted_by_run[node.info.get("run_id", node.id)] = node.number("evicted_keys")
 
     async def heal(self, timeouts: Timeouts, say: Callable[[str], None], *, killed: str = "") -> None:
         """Waits until it is healthy, and notes where its members are by then. Raises NotWhole."""

@@ -195,6 +195,17 @@ def test_a_loss_of_an_unfinished_round_is_in_no_other_row(cluster):
     assert (report["missing_keys"], report["rounds"][0]["missing"]) == ([key.decode()], [])
 
 
+def test_evicted_keys_do_not_prove_a_loss(cluster):
+    first, second = map(cluster.node, cluster.ports)
+    limit = max(each.info("memory")["used_memory"] for each in (first, second)) + (1 << 20)
+    with set_locally(first, "maxmemory", limit), set_locally(second, "maxmemory", limit):
+        run = chaos(cluster, "hand-over", "--rounds", "1", "--value-bytes", "65536", "--rate", "50")
+
+    assert run.returncode == 3, run.stdout + run.stderr
+    assert "have evicted" in run.stdout.splitlines()[-1]
+    assert "this cluster evicts keys" in chaos(cluster, "hand-over", "--dry-run").stdout
+
+
 @pytest.mark.long
 @pytest.mark.failure_detection
 @pytest.mark.parametrize("scenario", ["freeze-primary", "kill-primary"])
