@@ -105,8 +105,13 @@ class _Drill:
             if self._options.dry_run:
                 self.is_described = True
                 return
-            if await self._ask(is_here=isinstance(place, ThisMachine) and is_loopback(entry.host)):
+
+            # The entry proves nothing: a router on this machine may stand for nodes anywhere.
+            are_local = all(is_loopback(each.host) for each in prepared.subject.way.members)
+            if await self._ask(is_here=isinstance(place, ThisMachine) and are_local):
                 await prepared.subject.heal(plan.timeouts, self._say)  # the answer may have taken long
+                if isinstance(prepared, hurt_primary.Prepared):
+                    hurt_primary.check_victims(prepared)
 
             stop = trio.CancelScope()
             self._scopes.append(stop)

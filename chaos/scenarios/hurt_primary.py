@@ -15,7 +15,7 @@ The same seed picks the same shards in every run. `prepare` does all that can re
 import random
 from bisect import bisect
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -158,15 +158,19 @@ class Prepared:
     victims: Sequence[Victim]
 
 
-def best_replica(view: ClusterView, primary: NodeLine) -> tuple[int, Address] | None:
-    """The replica with a link that is least behind `primary`, as (bytes behind, address)."""
+def best_replica(view: ClusterView, primary: NodeLine, barred: Set[str]) -> tuple[int, Address] | None:
+    """The replica with a link that is least behind `primary`, as (bytes behind, address).
+
+    Args:
+        barred: the ids of members that are set never to take over. They come last.
+    """
     node = view.nodes.get(primary.address)
     linked = [
-        (max(0, node.offset - replica.offset), replica.address)
+        (line.id in barred, max(0, node.offset - replica.offset), replica.address)
         for line in view.replicas_of(primary.id)
         if node and (replica := view.nodes.get(line.address)) and replica.link_up and not replica.loading
     ]
-    return min(linked, default=None)
+    return min(linked)[1:] if linked else None
 
 
 async def prepare(plan: Plan, say: Callable[[str], None]) -> Prepared:
@@ -184,7 +188,7 @@ async def prepare(plan: Plan, say: Callable[[str], None]) -> Prepared:
     shards = [
         Victim(groups[line.address], (line, *view.replicas_of(line.id)))
         for line in view.primaries()
-        if line.address in groups and best_replica(view, line)
+        if line.address in groups and best_replica(view, line, subject.timings.barred)
     ]
     if not shards:  # killing a primary without a replica measures only the restart
         raise CannotBegin(
@@ -202,6 +206,14 @@ async def prepare(plan: Plan, say: Callable[[str], None]) -> Prepared:
 
     rng = random.Random(plan.seed)
     return Prepared(plan, subject, [shards[rng.randrange(len(shards))] for _ in range(plan.rounds)])
+
+
+def check_victims(prepared: Prepared) -> None:
+    """Raises CannotBegin if the subject's latest view has other primaries than those that the plan names."""
+    primaries = {line.id for line in prepared.subject.view.primaries()}
+    for victim in prepared.victims:
+        if (named := victim.members[0]).id not in primaries:
+            raise CannotBegin(f"{named.address} is no longer a primary. Nothing was changed: run this again")
 
 
 async def run(plan: Plan, say: Callable[[str], None]) -> Result:
@@ -312,7 +324,7 @@ class Run:
         await trio.sleep(plan.warm_up_ms / 1000)
 
         before = await subject.look()
-        primary, lag_bytes, successor = _present_primary(before, victim)
+        primary, lag_bytes, successor = _present_primary(before, victim, subject.timings.barred)
         self._names[primary.address] = name = await plan.place.name_of(primary.address)
         self._say(f"{title}: {plan.fault.value} {name} ({primary.slot_count} slots)")
 
@@ -389,14 +401,14 @@ class Run:
         return owner
 
 
-def _present_primary(view: ClusterView, victim: Victim) -> tuple[NodeLine, int, Address]:
+def _present_primary(view: ClusterView, victim: Victim, barred: Set[str]) -> tuple[NodeLine, int, Address]:
     """The shard's primary, and the lag and address of its best replica. Raises Refused."""
     planned = {line.id for line in victim.members}
     for line in view.primaries():
         if (
             line.id in planned
             and line.first_slot in victim.group.slots
-            and (best := best_replica(view, line))
+            and (best := best_replica(view, line, barred))
         ):
             return line, *best
     raise Refused(

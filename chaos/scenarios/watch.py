@@ -287,13 +287,13 @@ async def examine(plan: Writes, say: Callable[[str], None]) -> Subject:
     """The checks with which every scenario begins. They change nothing.
 
     Raises:
-        CannotBegin: the cluster is out of reach or unhealthy, or would refuse the writes.
+        CannotBegin: the cluster is out of reach or unhealthy, or would refuse the writes or reads.
         NoAnswer, BadView: plan.entry is not a member of a cluster.
     """
     view = await _whole_at_start(plan.entry, plan.timeouts, say)
     way = await way_in(plan.entry, list(view.nodes), ASK_TIMEOUT_MS)
     groups = [each for each in slot_groups(view) if way.only_slot is None or way.only_slot in each.slots]
-    await _check_writable(way, groups, plan.timeouts)
+    await _check_usable(way, groups, plan.timeouts)
     return Subject(view, way, groups, await timings_of(view, plan.op_timeout_ms, plan.max_gap_ms))
 
 
@@ -322,18 +322,23 @@ async def _whole_at_start(entry: Address, timeouts: Timeouts, say: Callable[[str
     return view
 
 
-async def _check_writable(way: Way, groups: Sequence[SlotGroup], timeouts: Timeouts) -> None:
+async def _check_usable(way: Way, groups: Sequence[SlotGroup], timeouts: Timeouts) -> None:
     """SET XX of a key that does not exist meets all that refuses a write, and writes nothing."""
     deadline_s = trio.current_time() + timeouts.whole_ms / 1000
+
+    async def probe(kind: str, command: str, key: bytes, *more: str) -> None:
+        send = partial(client.write, command, key, *more, key=key)
+        while (result := await send()).outcome is not WriteOutcome.ACKNOWLEDGED:
+            stays = isinstance(result.reply, ErrorReply) and result.reply.code not in PASSING_ERRORS
+            if stays or trio.current_time() > deadline_s:
+                raise CannotBegin(f"the cluster takes no {kind} keys such as chaos:*: {result.detail}")
+            await trio.sleep(POLL_INTERVAL_S)
+
     async with way.connect(ASK_TIMEOUT_MS) as client:
         for (tag,) in tags_for(groups, random.SystemRandom(), wanted=1):
             key = b"chaos:{%b}:probe" % tag
-            probe = partial(client.write, "SET", key, "", "XX", key=key)
-            while (result := await probe()).outcome is not WriteOutcome.ACKNOWLEDGED:
-                stays = isinstance(result.reply, ErrorReply) and result.reply.code not in PASSING_ERRORS
-                if stays or trio.current_time() > deadline_s:
-                    raise CannotBegin(f"the cluster takes no write to keys such as chaos:*: {result.detail}")
-                await trio.sleep(POLL_INTERVAL_S)
+            await probe("write to", "SET", key, "", "XX")
+            await probe("read of", "GET", key)
 
 
 @asynccontextmanager

@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import shlex
 import signal
 import subprocess
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from chaos.launching import AttachedProcess
+from chaos.lifecycle import machine
 from deploy.local.spawn import grapevine_argv
 from tests.cluster.local import grapevine, running_cluster
 from tests.support.waiting import wait_until
@@ -97,6 +99,7 @@ def test_a_signal_ends_the_busy_loops(cluster, number):
     ("scenario", "rule", "text"),
     [
         ("kill-primary", "-set", "takes no write"),
+        ("hand-over", "-get", "takes no read"),
         ("stutter", "-client|info", "CLIENT INFO"),
         ("freeze-primary", "-client|info", "CLIENT INFO"),
         ("hand-over", "-cluster|failover", "refuses CLUSTER FAILOVER"),
@@ -204,6 +207,55 @@ def test_evicted_keys_do_not_prove_a_loss(cluster):
     assert run.returncode == 3, run.stdout + run.stderr
     assert "have evicted" in run.stdout.splitlines()[-1]
     assert "this cluster evicts keys" in chaos(cluster, "hand-over", "--dry-run").stdout
+
+
+def test_the_answer_does_not_count_for_another_victim(cluster):
+    (replica,) = set(cluster.ports) - {cluster.primaries()[0].port}
+    keyboard, terminal = pty.openpty()
+    with (
+        open(keyboard, "wb", buffering=0) as typed,
+        open(terminal) as stdin,
+        start(cluster, "freeze-primary", "--rounds", "1", "--for-ms", "10", stdin=stdin) as process,
+    ):
+        assert any("round 1: " in line for line in process.stdout)
+        cluster.node(replica).execute_command("CLUSTER", "FAILOVER")
+        wait_until(lambda: cluster.primaries()[0].port == replica, "the failover")
+        typed.write(b"yes\n")
+        output = process.stdout.read()
+
+    assert (process.returncode, "no longer a primary" in output, key_count(cluster)) == (2, True, 0), output
+
+
+def test_a_hand_over_prefers_a_replica_that_may_take_over(tmp_path):
+    with running_cluster(tmp_path, shards=1, replicas=2) as cluster:
+        barred, other = sorted(set(cluster.ports) - {cluster.primaries()[0].port})
+        cluster.node(barred).config_set("replica-priority", 0)
+        run = chaos(cluster, "hand-over", "--rounds", "1", "--rate", "5", "--writers", "1")
+
+        assert (run.returncode, cluster.primaries()[0].port) == (0, other), run.stdout + run.stderr
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="a namespace of processes needs root")
+def test_a_script_needs_yes_for_other_nodes_behind_a_loopback_address(tmp_path):
+    """As at the router of an application's host."""
+    program, host = shlex.join(grapevine_argv([])), machine.OTHER_HOST
+    settings = f"--set bind=0.0.0.0 --set protected-mode=no --set cluster-announce-ip={host}"
+    script = (
+        f"ip address add {host}/32 dev lo && {program} up --detach --shards 1 --port 7000 {settings}"
+        f" && {program} chaos hand-over --port 7000 --rounds 1"
+    )
+    words = machine.private(["sh", "-c", script])
+    run = subprocess.run(
+        words,
+        cwd=tmp_path,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+
+    assert (run.returncode, "add --yes" in run.stderr) == (2, True), run.stdout + run.stderr
 
 
 @pytest.mark.long
