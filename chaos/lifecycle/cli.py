@@ -28,7 +28,7 @@ from chaos.lifecycle.operator.run import HABITS, drawn_events
 from chaos.lifecycle.operator.steps import DRAWS
 from chaos.lifecycle.run import Plan, Result
 from deploy.local.spawn import grapevine_argv
-from node.config.redis_conf import BY_ANY_NAME
+from node.config.redis_conf import FIRST_WORDS
 
 QUICK_RESTARTS = 8
 EVENTS_OF = {
@@ -220,7 +220,7 @@ def _operate(plan: Plan, options: argparse.Namespace) -> int:
 def check_settings(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     """Refuses an unknown name in --set before anything starts. Another --program may know more."""
     for setting in [] if options.program else options.set:
-        if (name := setting.partition("=")[0]).lower() not in BY_ANY_NAME:
+        if (name := setting.partition("=")[0]).lower() not in FIRST_WORDS:
             parser.error(f"--set: there is no parameter {name!r}")
 
 

@@ -47,7 +47,7 @@ def test_usage(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
 @pytest.mark.parametrize("words", [["lifecycle"], ["hiccups", "--peer", "true"]])
 def test_an_unknown_parameter_is_refused(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
-        main([*words, "--set", "no-such=1"])
+        main([*words, "--set", "user=app on nopass", "--set", "no-such=1"])
     assert "there is no parameter 'no-such'" in capsys.readouterr().err
 
 
