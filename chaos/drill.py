@@ -5,9 +5,8 @@ import json
 import sys
 import tempfile
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -77,8 +76,6 @@ class _Drill:
 
     def __init__(self, peer: PeerOptions | None, options: argparse.Namespace) -> None:
         self._peer, self._options = peer, options
-        self._console = Console(stderr=options.json, highlight=False)
-        self._say = partial(self._console.print, markup=False, emoji=False, soft_wrap=True)
         self._scopes: list[trio.CancelScope] = []
         self.is_described = False
         self.begun: hurt_primary.Run | stutter.Run | None = None
@@ -91,6 +88,10 @@ class _Drill:
                 self._scopes.append(everything)
                 await self._run(plan)
             nursery.cancel_scope.cancel()
+
+    def _say(self, text: str) -> None:
+        with suppress(OSError):  # the terminal is closed, but the report may go to a file
+            print(text, file=sys.stderr if self._options.json else sys.stdout, flush=True)
 
     async def _run(self, plan: Plan) -> None:
         self._say(f"seed {plan.seed} (repeat this run with --seed {plan.seed})")
@@ -166,9 +167,9 @@ class _Drill:
         if self._options.json:
             _print_json(stutter_json(result) if isinstance(result, stutter.Result) else as_json(result))
         elif isinstance(result, stutter.Result):
-            print_stutter(result, self._console)
+            print_stutter(result, Console(highlight=False))
         else:
-            print_table(result, self._console)
+            print_table(result, Console(highlight=False))
 
 
 def _victim_lines(victims: Sequence[hurt_primary.Victim], names: dict[Address, str]) -> Iterator[str]:

@@ -258,6 +258,19 @@ def test_a_script_needs_yes_for_other_nodes_behind_a_loopback_address(tmp_path):
     assert (run.returncode, "add --yes" in run.stderr) == (2, True), run.stdout + run.stderr
 
 
+def test_the_report_outlasts_a_closed_terminal(cluster):
+    screen, terminal = pty.openpty()
+    argv = grapevine_argv(["chaos", "hand-over", "--dir", str(cluster.directory), "--rounds", "9", "--json"])
+    with AttachedProcess(argv, stdout=subprocess.PIPE, stderr=terminal) as process:
+        os.close(terminal)
+        wait_until(lambda: key_count(cluster), "the first write")
+        os.close(screen)
+        process.send_signal(signal.SIGHUP)
+        report = json.loads(process.communicate(timeout=60)[0])
+
+    assert (report["ended_early"], report["unread"]) == ("interrupted", "")
+
+
 @pytest.mark.long
 @pytest.mark.failure_detection
 @pytest.mark.parametrize("scenario", ["freeze-primary", "kill-primary"])
