@@ -23,9 +23,10 @@ from chaos.places.relay import Relay, RelayLost, relaying
 from chaos.report import as_json, print_stutter, print_table, stutter_json
 from chaos.scenarios import hurt_primary, stutter
 from chaos.scenarios.verdict import judge
-from chaos.scenarios.watch import CannotBegin, NotWhole, NoWrites
+from chaos.scenarios.watch import CannotBegin, NotWhole, NoWrites, delete_keys
 from chaos.signals import cancel_in_turn
 from chaos.workloads.history import HistoryFull
+from chaos.workloads.writers import KEY_TTL_S
 from client.connection import NoAnswer
 from client.login import Login, log_in_as
 from client.tls import take_detour
@@ -121,6 +122,9 @@ class _Drill:
             else:
                 self.begun = hurt_primary.Run(prepared, self._say)
             await self.begun.perform(stop)
+
+            if reason := await delete_keys(prepared.subject.way, self.begun.history):
+                self._say(f"some keys chaos:* stay until they expire, in {KEY_TTL_S // 3600} hours: {reason}")
 
     async def _describe(self, prepared: Prepared, place: Place) -> None:
         options, subject = self._options, prepared.subject

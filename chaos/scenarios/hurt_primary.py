@@ -256,7 +256,7 @@ class Run:
         self._say = say
         self._began_s = trio.current_time()
         self._starts_ms: list[float] = []
-        self._history = History()
+        self.history = History()
         self._rounds: list[RoundResult] = []
         self._names: dict[Address, str] = {}
         self._losses: dict[bytes, Loss] = {}
@@ -267,11 +267,11 @@ class Run:
         """Cancelling `stop` ends the rounds, and the writes are still checked. Raises NoWrites."""
         subject = self._subject
         with stop:
-            async with writing(self._plan, subject.groups, subject.way, self._history, self._clock_ms):
+            async with writing(self._plan, subject.groups, subject.way, self.history, self._clock_ms):
                 self._ended_early = await self._make_rounds()
 
         self._say("reading every acknowledged write back")
-        _, self._unread = await self._check(list(self._history.since(0)))
+        _, self._unread = await self._check(list(self.history.since(0)))
 
     def result(self) -> Result:
         # A round's writes last until the next one starts, also if that is unfinished.
@@ -287,7 +287,7 @@ class Run:
             losses=tuple(self._losses.values()),
             false_refusals=tuple(self._false_refusals.values()),
             unread=self._unread,
-            acknowledged=self._history.outcomes.acknowledged,
+            acknowledged=self.history.outcomes.acknowledged,
             ended_early=self._ended_early,
             evicted=self._subject.evicted,
         )
@@ -319,7 +319,7 @@ class Run:
     async def _round(self, number: int, victim: Victim) -> None:
         """Raises NotWhole or Refused. A round that has hurt its victim has a result even then."""
         plan, subject, title = self._plan, self._subject, f"round {number} of {self._plan.rounds}"
-        first_index, from_ms = len(self._history), self._clock_ms()
+        first_index, from_ms = len(self.history), self._clock_ms()
         self._starts_ms.append(from_ms)
         await trio.sleep(plan.warm_up_ms / 1000)
 
@@ -334,7 +334,7 @@ class Run:
         await trio.sleep(plan.settle_ms / 1000)
         trouble = trouble or await self._without_writes()
 
-        writes, to_ms = list(self._history.since(first_index)), self._clock_ms()
+        writes, to_ms = list(self.history.since(first_index)), self._clock_ms()
         gaps = {each.index: longest_gap(writes, each.index, from_ms, to_ms) for each in subject.groups}
         victim_gap = gaps.pop(victim.group.index)
         refusals, unread = await self._check(writes)
@@ -385,7 +385,7 @@ class Run:
 
     async def _without_writes(self) -> NotWhole | None:
         try:
-            await await_writes(self._subject.groups, self._history, self._plan.timeouts)
+            await await_writes(self._subject.groups, self.history, self._plan.timeouts)
         except NotWhole as error:
             return error
         return None

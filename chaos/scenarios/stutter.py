@@ -137,7 +137,7 @@ class Run:
     def __init__(self, prepared: Prepared, say: Callable[[str], None]) -> None:
         self._prepared, self._say = prepared, say
         self._began_s = trio.current_time()
-        self._history = History()
+        self.history = History()
         self._count = self._epoch_before = self._epoch_after = 0
         self._frozen_ms = self._from_ms = self._to_ms = 0.0
         self._failovers: list[str] = []
@@ -152,7 +152,7 @@ class Run:
         with stop:
             async with (
                 busy_cores(os.cpu_count() or 1 if plan.busy is None else plan.busy),
-                writing(plan, subject.groups, subject.way, self._history, self._clock_ms),
+                writing(plan, subject.groups, subject.way, self.history, self._clock_ms),
             ):
                 self._ended_early = await self._make_freezes()
 
@@ -162,12 +162,12 @@ class Run:
             self._ended_early = str(error)
         self._epoch_after = await _epoch(subject.way.members) or self._epoch_before
         self._losses, self._false_refusals, self._unread = await read_back(
-            subject.way, list(self._history.since(0)), plan.timeouts, plan.op_timeout_ms
+            subject.way, list(self.history.since(0)), plan.timeouts, plan.op_timeout_ms
         )
         await subject.look()
 
     def result(self) -> Result:
-        subject, writes = self._prepared.subject, list(self._history.since(0))
+        subject, writes = self._prepared.subject, list(self.history.since(0))
         gaps = (longest_gap(writes, each.index, self._from_ms, self._to_ms) for each in subject.groups)
         return Result(
             plan=self._prepared.plan,
@@ -219,7 +219,7 @@ class Run:
 
         ended_early = ""
         try:
-            await await_writes(subject.groups, self._history, plan.timeouts)
+            await await_writes(subject.groups, self.history, plan.timeouts)
         except NotWhole as error:
             ended_early = str(error)
         self._to_ms = self._clock_ms()

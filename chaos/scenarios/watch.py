@@ -6,10 +6,12 @@ damage.
 
 import random
 import re
+from collections import defaultdict
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import batched
 from typing import Final, Protocol
 
 import trio
@@ -27,6 +29,7 @@ from client.inspection.member_health import ProblemKind
 from client.inspection.node_view import call_as_tool, observe_all
 from client.resp import ErrorReply, encode_command
 from client.topology import Address, NodeLine, parse_nodes
+from foundation.slots import slot_of
 from node.engine.structures.whole_databases import home_of
 
 POLL_INTERVAL_S: Final = 0.2
@@ -34,6 +37,7 @@ WRITES_POLL_INTERVAL_S: Final = 0.02
 POLL_TIMEOUT_MS: Final = 1_000  # a frozen node delays each poll, and so the measured recovery, by this much
 ASK_TIMEOUT_MS: Final = 5_000
 REDIRECT_PROBES: Final = 16
+DELETED_AT_ONCE: Final = 500
 PASSING_ERRORS: Final = ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "NOREPLICAS")  # as of a new cluster
 NOT_CHECKED: Final = "the run was broken off"
 NOT_HEALED: Final = (
@@ -418,3 +422,18 @@ async def read_back(
         except TimeoutError as error:
             return [], (), str(error)
     return missing_writes(writes, found), tuple(ghosts(writes, found)), ""
+
+
+async def delete_keys(way: Way, history: History) -> str:
+    """Deletes the key of each write, whatever its outcome was. Returns why some are left, or ''."""
+    by_slot: defaultdict[int, list[bytes]] = defaultdict(list)
+    for write in history.since(0):
+        by_slot[slot_of(write.key)].append(write.key)
+
+    async with way.connect(ASK_TIMEOUT_MS) as client:
+        for keys in by_slot.values():
+            for part in batched(keys, DELETED_AT_ONCE, strict=False):
+                result = await client.write("DEL", *part, key=part[0])
+                if result.outcome is not WriteOutcome.ACKNOWLEDGED:
+                    return result.detail
+    return ""

@@ -114,6 +114,16 @@ def test_a_dry_run_is_refused_as_the_run_is_and_neither_writes(cluster, scenario
     assert key_count(cluster) == 0
 
 
+@pytest.mark.parametrize("rule", ["+del", "-del"])
+def test_a_run_deletes_its_own_keys_or_says_that_they_stay(cluster, rule):
+    cluster.node(cluster.port).execute_command("ACL", "SETUSER", "tidy", "on", ">word", "~*", "+@all", rule)
+    cluster.node(cluster.primaries()[0].port).set("chaos:mine", "kept")
+    done = chaos(cluster, "hand-over", "--rounds", "1", "--user", "tidy", "-a", "word")
+
+    assert (done.returncode, "stay until they expire" in done.stdout + done.stderr) == (0, rule == "-del")
+    assert (key_count(cluster) == 1) == (rule == "+del")
+
+
 @pytest.mark.parametrize(("answer", "status"), [("no", 2), ("yes", 0)])
 def test_at_a_terminal_it_names_the_victim_and_asks(cluster, answer, status):
     victim, (keyboard, terminal) = cluster.primaries()[0], pty.openpty()
@@ -124,7 +134,7 @@ def test_at_a_terminal_it_names_the_victim_and_asks(cluster, answer, status):
 
     assert process.returncode == status, output
     assert f"round 1: {victim}, the primary of shard 1\nGo on? Type yes: " in output
-    assert (key_count(cluster) > 0, cluster.primaries() != [victim]) == (answer == "yes",) * 2
+    assert (cluster.primaries() != [victim], key_count(cluster)) == (answer == "yes", 0)
 
 
 @pytest.mark.parametrize(
