@@ -55,7 +55,8 @@ def drill(plan: Plan, peer: PeerOptions | None, options: argparse.Namespace) -> 
     text = "; ".join(dict.fromkeys(filter(None, map(str, errors))))
     if run.begun is not None:  # also after a second signal, or without the connection to the pods
         result = run.begun.result()
-        result = replace(result, ended_early=text or result.ended_early)
+        if text and not run.is_checked:
+            result = replace(result, ended_early=text)
         run.report(result)
         return judge(result).status
     if run.is_described:
@@ -73,12 +74,13 @@ class _Drill:
     Attributes:
         is_described: a dry run has come to its end.
         begun: from the time that the cluster may have got writes.
+        is_checked: the run has its result, which no later error changes.
     """
 
     def __init__(self, peer: PeerOptions | None, options: argparse.Namespace) -> None:
         self._peer, self._options = peer, options
         self._scopes: list[trio.CancelScope] = []
-        self.is_described = False
+        self.is_described = self.is_checked = False
         self.begun: hurt_primary.Run | stutter.Run | None = None
 
     async def until_interrupted(self, plan: Plan) -> None:
@@ -121,10 +123,15 @@ class _Drill:
                 self.begun = stutter.Run(prepared, self._say)
             else:
                 self.begun = hurt_primary.Run(prepared, self._say)
-            await self.begun.perform(stop)
 
-            if reason := await delete_keys(prepared.subject.way, self.begun.history):
-                self._say(f"some keys chaos:* stay until they expire, in {KEY_TTL_S // 3600} hours: {reason}")
+            try:
+                await self.begun.perform(stop)
+                self.is_checked = True
+            finally:  # a full history ends the run with an error, and has the most keys
+                del self._scopes[1:]  # so the next signal ends the deletion, and the report follows
+                self._say("deleting the run's keys")
+                if reason := await delete_keys(prepared.subject.way, self.begun.history, plan.timeouts):
+                    self._say(f"some keys chaos:* stay until they expire, in {KEY_TTL_S // 3600} h: {reason}")
 
     async def _describe(self, prepared: Prepared, place: Place) -> None:
         options, subject = self._options, prepared.subject

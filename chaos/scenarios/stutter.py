@@ -191,7 +191,9 @@ class Run:
     async def _make_freezes(self) -> str:
         """Returns the reason for an early end, or ''."""
         plan, subject, victims = self._prepared.plan, self._prepared.subject, self._prepared.victims
-        rng, owners = random.Random(plan.seed), [group.primary for group in subject.groups]
+        rng = random.Random(plan.seed)
+        # The view is newer than the groups, if the user was asked.
+        owners = [owner_of(subject.view, min(group.slots)) or group.primary for group in subject.groups]
         self._from_ms = self._to_ms = self._clock_ms()
 
         while self._to_ms - self._from_ms < plan.seconds * 1000:

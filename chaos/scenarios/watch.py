@@ -424,16 +424,21 @@ async def read_back(
     return missing_writes(writes, found), tuple(ghosts(writes, found)), ""
 
 
-async def delete_keys(way: Way, history: History) -> str:
+async def delete_keys(way: Way, history: History, timeouts: Timeouts) -> str:
     """Deletes the key of each write, whatever its outcome was. Returns why some are left, or ''."""
-    by_slot: defaultdict[int, list[bytes]] = defaultdict(list)
+    by_place: defaultdict[tuple[int, int], list[bytes]] = defaultdict(list)
     for write in history.since(0):
-        by_slot[slot_of(write.key)].append(write.key)
+        by_place[write.group, slot_of(write.key)].append(write.key)
 
-    async with way.connect(ASK_TIMEOUT_MS) as client:
-        for keys in by_slot.values():
-            for part in batched(keys, DELETED_AT_ONCE, strict=False):
-                result = await client.write("DEL", *part, key=part[0])
-                if result.outcome is not WriteOutcome.ACKNOWLEDGED:
-                    return result.detail
-    return ""
+    reasons: dict[int, str] = {}  # by shard, so that one that is down costs one timeout and spares no other
+    with trio.move_on_after(timeouts.whole_ms / 1000):
+        async with way.connect(ASK_TIMEOUT_MS) as client:
+            for (group, _), keys in by_place.items():
+                for part in batched(keys, DELETED_AT_ONCE, strict=False):
+                    if group in reasons:
+                        break
+                    result = await client.write("DEL", *part, key=part[0])
+                    if result.outcome is not WriteOutcome.ACKNOWLEDGED:
+                        reasons[group] = result.detail
+        return next(iter(reasons.values()), "")
+    return f"deleting them took more than {timeouts.whole_ms / 1000:.0f} s"
