@@ -52,7 +52,14 @@ from deploy.kubernetes.removal import Removal
 from deploy.kubernetes.router_turn import CALM_S, NAMED_CALM_S, STAGE_FIELD, RouterTurn
 from deploy.kubernetes.service_account import NoAccount, ServiceAccount
 from deploy.kubernetes.snapshot_room import SnapshotRoom
-from deploy.kubernetes.stated_config import CONFIG_KEY, StatedConfig, expanded, mounted_directory, restated
+from deploy.kubernetes.stated_config import (
+    CONFIG_KEY,
+    OwnShare,
+    StatedConfig,
+    expanded,
+    mounted_directory,
+    restated,
+)
 from deploy.kubernetes.stateful_set import StatefulSet
 from foundation.slots import SLOT_COUNT
 from gossip.machine import UNKNOWN_MACHINE
@@ -406,12 +413,14 @@ async def _follow_manifests(
     assert service is not None
     assert settings is not None
     config.file = directory / CONFIG_KEY  # for GRAPEVINE CONFIG RELOAD: the other one never changes
-    stated = StatedConfig(account, config_map, directory)
+    stated, share = StatedConfig(account, config_map, directory), OwnShare(os.environ)
 
     async def read() -> Wanted | None:
         data = await stated.read()
         if data is None or CONFIG_KEY not in data:
             return None
+
+        data = share.within(data, start.memory.limit_bytes if start.memory else None)
         options = parser().parse_args(restated(start.argv, os.environ, data))
         wanted = Config.load(config.file, options.set, lines=data[CONFIG_KEY].split("\n"))
         return Wanted.of(wanted, options.memory_percent, allows_eviction=data.get("ALLOW_EVICTION") == "yes")

@@ -81,20 +81,34 @@ def expanded(arguments: Sequence[str], variables: Mapping[str, str]) -> list[str
     return [word for each in arguments for word in mended.get(each, [each])]
 
 
+class OwnShare:
+    """Keeps the last maxmemory that was stated for this pod's memory limit. `started` has its variables.
+
+    With another limit, this pod is about to be replaced. The new share of its old limit could be less than
+    both the old and the new pods get.
+    """
+
+    def __init__(self, started: Mapping[str, str]) -> None:
+        self._started_limit = started.get(LIMIT_KEY)
+        self._last = started
+
+    def within(self, stated: Mapping[str, str], limit_bytes: int | None) -> dict[str, str]:
+        """The ConfigMap's data for this pod. A restarted container may have the variables of the next one."""
+        if stated.get(LIMIT_KEY) in (self._started_limit, str(limit_bytes)):
+            self._last = stated
+        return {**stated, **{key: self._last[key] for key in _FOR_THAT_LIMIT if key in self._last}}
+
+
 def restated(arguments: Sequence[str], before: Mapping[str, str], now: Mapping[str, str]) -> list[str]:
     """The arguments that a pod would get now. `before` has the variables from which it got its own.
-
-    With another memory limit, this pod is about to be replaced. It keeps its maxmemory, because the new share
-    of its old limit could be less than both the old and the new pods get.
 
     Raises:
         ConfigError: the parser of the command line would end the process for one of them.
     """
-    kept = () if before.get(LIMIT_KEY) == now.get(LIMIT_KEY) else _FOR_THAT_LIMIT
     replaced = {
         start + before[key]: start + now[key]
         for key, start in IN_ARGUMENTS.items()
-        if key in before and key in now and key not in kept
+        if key in before and key in now
     }
     for argument in replaced.values():
         if not _ARGUMENT.fullmatch(argument):

@@ -10,7 +10,7 @@ from deploy.kubernetes.live_parameters import RETRY_S, LiveParameters, PodPart, 
 from deploy.kubernetes.memory_limit import MemoryLimit
 from deploy.kubernetes.retry import ApiError
 from deploy.kubernetes.snapshot_room import SnapshotRoom
-from deploy.kubernetes.stated_config import StatedConfig, restated
+from deploy.kubernetes.stated_config import OwnShare, StatedConfig, restated
 from deploy.kubernetes.stateful_set import StatefulSet
 from node.config.config import Config, ConfigError
 from node.config.persistence_parameters import DEFAULT_SAVE_RULES
@@ -209,7 +209,17 @@ def test_a_share_of_another_memory_limit_is_left_to_the_next_pod():
     before = {"MEMORY_LIMIT": "256", "MEMORY_OPTION": "--memory-percent=75", "SAVE_OPTION": "--set=save=9 1"}
     now = {"MEMORY_LIMIT": "4096", "MEMORY_OPTION": "--memory-percent=50", "SAVE_OPTION": "--set=save=5 1"}
     arguments = [before["MEMORY_OPTION"], before["SAVE_OPTION"]]
-    assert restated(arguments, before, now) == ["--memory-percent=75", "--set=save=5 1"]
+    share = OwnShare(before)
+    assert restated(arguments, before, share.within(now, 256)) == ["--memory-percent=75", "--set=save=5 1"]
+
+    share.within(before | {"MEMORY_OPTION": "--memory-percent=60"}, 256)
+    assert share.within(now, 256)["MEMORY_OPTION"] == "--memory-percent=60"
+
+
+def test_a_container_that_has_restarted_with_the_next_pods_variables_follows_a_rollback():
+    share = OwnShare({"MEMORY_LIMIT": "4096", "MEMORY_OPTION": "--memory-percent=50"})
+    rolled_back = {"MEMORY_LIMIT": "256", "MEMORY_OPTION": "--memory-percent=75"}
+    assert share.within(rolled_back, 256) == rolled_back
 
 
 @pytest.mark.extended
